@@ -49,9 +49,13 @@ class FindBases(ClientRequest, frozen=True, tag="find_bases"):
 
 
 class SignVersions(ClientRequest, frozen=True, tag="sign_versions"):
-    """A request for these versions' signatures (`model/content/block_matching.py`), which follow on the stream."""
+    """A request for these versions' signatures (`model/content/block_matching.py`), which follow on the stream.
+
+    `rate` is as in `RetrieveFile`.
+    """
 
     files: list[FileVersion]
+    rate: int = 0
     reply = Done
     right = "store"
 

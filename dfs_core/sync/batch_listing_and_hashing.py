@@ -14,10 +14,11 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.client.local_files.upload_sources import hash_source, open_found, open_found_blocking
 from dfs_core.client.transfers.download import SYMLINK_TARGET_BYTES_MAX, read_symlink_target
-from dfs_core.client.transfers.rate_limit import batch_bytes_max
+from dfs_core.client.transfers.rate_limit import batch_bytes_max, file_overhead
 from dfs_core.encoding.control_messages import KeyEntry, SmallContent
 from dfs_core.errors import FileChanged, FileUnusable
 from dfs_core.limits import MIB
+from dfs_core.sync.transfer_order import smallest_first
 
 if TYPE_CHECKING:
     from dfs_core.sync.state.stat_cache import StatCache
@@ -44,7 +45,7 @@ async def stored_links(client: Client, entries: Sequence[KeyEntry]) -> dict[str,
 
     short = [entry for entry in entries if entry.size <= SYMLINK_TARGET_BYTES_MAX]
     if len(short) > 1:
-        await run_concurrently(batched(as_async(short)), fetch, BATCHES_IN_FLIGHT)
+        await run_concurrently(transfer_batches(as_async(short)), fetch, BATCHES_IN_FLIGHT)
     return links
 
 
@@ -140,6 +141,18 @@ async def batched(
         batch.append(item)
     if batch:
         yield batch
+
+
+def transfer_batches(
+    items: AsyncIterator[Item],
+    is_small: Callable[[Item], bool] = lambda _: True,
+    size: Callable[[Item], int] = lambda _: 0,
+    *,
+    first: int = BATCH_FILES,
+) -> AsyncIterator[list[Item]]:
+    """Group files like `batched`, in the sizes and the order in which they are uploaded or downloaded."""
+    overhead = file_overhead()
+    return smallest_first(batched(items, is_small, lambda item: size(item) + overhead, first=first), size)
 
 
 class ProgressDelta:

@@ -45,12 +45,13 @@ from dfs_core.sync.batch_listing_and_hashing import (
     LARGE_BYTES,
     LARGE_IN_FLIGHT,
     ProgressDelta,
-    batched,
     has_stored_content,
+    transfer_batches,
 )
 from dfs_core.sync.change_detection import ContentMatch
 from dfs_core.sync.comparison_policy import FolderPolicy, VanishedPolicy
 from dfs_core.sync.room_refusals import RoomRefusals
+from dfs_core.sync.transfer_order import LargeFileTurns
 from dfs_core.sync.watchers import FullStoreWatcher
 
 if TYPE_CHECKING:
@@ -126,6 +127,7 @@ class FolderUploader:
         self._refusals = refusals
         self._batch_slots = asyncio.Semaphore(BATCHES_IN_FLIGHT)
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
+        self._large_files = LargeFileTurns()
 
     async def run(self, files: AsyncIterator[UploadCandidate]) -> None:
         """Upload the files that differ from their stored versions, and report each file to the watcher.
@@ -133,7 +135,7 @@ class FolderUploader:
         Raises errors that affect all files, such as NoMajority.
         """
         changed_files = self._without_unchanged(files)
-        batches = batched(changed_files, self._can_batch, _content_size, first=FIRST_BATCH_FILES)
+        batches = transfer_batches(changed_files, self._can_batch, _content_size, first=FIRST_BATCH_FILES)
         if self._min_copies:  # a batch request cannot specify `min_copies`, so the node must form the batches
             await run_concurrently(batches, self._store_each)
         else:
@@ -188,7 +190,8 @@ class FolderUploader:
                 else:
                     if self._may_exceed_quota(candidate):  # ask the node first, so that the file is not read in vain
                         await self._client.check_quota(found.key, _content_size(candidate))
-                    await self._store_file(candidate)
+                    async with self._large_files.turn(found.facts.st_size, self._watcher.moved) as moved:
+                        await self._store_file(candidate, moved)
         except NotEnoughCopies as error:
             if self._refusals is None or not error.lacks_room:
                 raise
@@ -327,8 +330,8 @@ class FolderUploader:
         except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
-    async def _store_file(self, candidate: UploadCandidate) -> None:
-        """Upload one file, and retry after errors that may pass.
+    async def _store_file(self, candidate: UploadCandidate, moved: Callable[[int], None]) -> None:
+        """Upload one file, and retry after errors that may pass. `moved` gets the progress.
 
         A file that changes while being read gets one more try.
         """
@@ -336,7 +339,7 @@ class FolderUploader:
         may_read_again = True
         has_started = False
         while True:
-            progress = ProgressDelta(self._watcher.moved)
+            progress = ProgressDelta(moved)
             try:
                 source = await asyncio.to_thread(self._open, found, candidate.opener or open_or_snapshot_blocking)
                 # The start is reported after the opening, because no report would follow for a file that has vanished.

@@ -63,11 +63,13 @@ from dfs_core.sync.batch_listing_and_hashing import (
     stored_hash,
     stored_link_text,
     stored_links,
+    transfer_batches,
 )
 from dfs_core.sync.directory_maker import DirectoryMaker
 from dfs_core.sync.disk_reserve import growth, on_disk, room_for
 from dfs_core.sync.name_mapping import LocalNameFinder, fetch_listing
 from dfs_core.sync.omissions import own_data_note
+from dfs_core.sync.transfer_order import LargeFileTurns
 from dfs_core.sync.unit_downloads import StoredRepository, UnitEntries, is_stored_database, retrieve_database
 from dfs_core.sync.watchers import FullRetrieveWatcher, RetrieveWatcher
 from dfs_core.util.shield import finish_future
@@ -361,6 +363,7 @@ class _TreeDownloader:
         self._batch_slots = asyncio.Semaphore(BATCHES_FETCHED + _BATCHES_WRITTEN)
         self._fetching = asyncio.Semaphore(BATCHES_FETCHED)  # continues while earlier batches wait for the disk
         self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
+        self._large_files = LargeFileTurns()
         self._writing = asyncio.Semaphore(_BATCHES_WRITTEN)
         self._comparing = asyncio.Semaphore()
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
@@ -395,7 +398,8 @@ class _TreeDownloader:
         def is_small(entry: KeyEntry) -> bool:
             return entry.size <= batch_bytes_max() and not stat.S_ISLNK(entry.mode)
 
-        await run_concurrently(batched(self._files(entries), is_small, lambda entry: entry.size), self._download_batch)
+        batches = transfer_batches(self._files(entries), is_small, lambda entry: entry.size)
+        await run_concurrently(batches, self._download_batch)
 
     async def _download_database(self, files: Mapping[str, KeyEntry]) -> None:
         """Download a file and those that are named like its side files. `files` are by suffix."""
@@ -658,20 +662,20 @@ class _TreeDownloader:
             if is_ignore_file(path.name):
                 await asyncio.to_thread(check_replaceable, str(path))
             replaces = place.replaces
-        self._watcher.started(entry.key)
-        moved = ProgressDelta(self._watcher.moved)
-        return await self._client.retrieve_path(
-            entry.key,
-            path,
-            version=entry.version,
-            progress=moved,
-            if_exists=if_exists,
-            follow=False,
-            afterwards=self._afterwards,
-            replaces=replaces,
-            mode=mode,
-            similar=self._local_files.similar.get(entry.key),
-        )
+        async with self._large_files.turn(entry.size, self._watcher.moved) as moved:
+            self._watcher.started(entry.key)
+            return await self._client.retrieve_path(
+                entry.key,
+                path,
+                version=entry.version,
+                progress=ProgressDelta(moved),
+                if_exists=if_exists,
+                follow=False,
+                afterwards=self._afterwards,
+                replaces=replaces,
+                mode=mode,
+                similar=self._local_files.similar.get(entry.key),
+            )
 
     async def _compare(self, entry: KeyEntry, place: Place, existing: _ExistingKind) -> Retrieved | None:
         """Decide whether the existing file at `place` can stay in place of the stored version `entry`.

@@ -27,6 +27,7 @@ from dfs_core.client.filename_key_mapping import folder_key, folders_above
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found, has_mtime
 from dfs_core.client.local_files.partial_files import Afterwards
+from dfs_core.client.transfers import rate_limit
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import KIB, MIB
 from dfs_core.sync.changing_files import ChangingFiles
@@ -38,6 +39,7 @@ from dfs_core.sync.transfer_queue import Batch, TransferQueue
 from dfs_core.sync.tree_diff import is_at_or_below
 
 PASS_BYTES = 2 * MIB  # a pass itself transfers this much, which takes two seconds at 8 Mbit/s
+_PASS_S = 2.0  # under a lower limit, it transfers only what takes this long
 POLL_S = 15.0
 _TINY_BYTES = 16 * KIB  # such files do not count, since comparing them again would cost more than their transfer
 _REPEATS_MAX = 2  # how often a transfer is repeated because its file changed, before that is reported as a failure
@@ -215,7 +217,7 @@ class Scheduler:
             ):
                 continue
             total += transfer_size(step)
-            if total > PASS_BYTES:
+            if total > rate_limit.bytes_within(_PASS_S, PASS_BYTES):
                 later[key] = step
         self._new_uploads += [step for step in later.values() if step.pair.entry is None]
         held = self._hold_removals(steps)

@@ -2,7 +2,7 @@
 
 The transfers use a connection of their own. On the sync's connection, each request of a later pass would wait behind
 megabytes of buffered data. Uploads and downloads have separate slots, and so have files of different sizes, so that a
-photo does not wait for three films.
+photo does not wait for three films. Under a limit, the batches of each direction follow `transfer_order` instead.
 """
 
 from __future__ import annotations
@@ -14,11 +14,14 @@ from dataclasses import dataclass
 from itertools import chain
 
 from dfs_core.client.api.client import Client, connect_again
+from dfs_core.client.transfers import rate_limit
 from dfs_core.limits import MIB
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.plan.steps import Step, SyncAction, transfer_size
+from dfs_core.sync.transfer_order import may_pass
 
 _BATCH_BYTES = 16 * MIB  # smaller files are transferred together, up to this total
+_BATCH_S = 8.0  # under a limit, only as many as take this long
 _SIZE_CLASSES = (_BATCH_BYTES, 256 * MIB)
 _SLOTS = 2  # batches in flight for each direction and size class
 
@@ -69,6 +72,9 @@ class TransferQueue:
         """Queue these steps of the comparison `seen`. None of their keys may be queued or in flight."""
         for step in steps:
             self._queued[_lane(step)][step.pair.key] = seen, step
+        if rate_limit.is_limited():
+            for lane, queued in self._queued.items():
+                self._queued[lane] = dict(sorted(queued.items(), key=lambda item: transfer_size(item[1][1])))
         self._start_batches()
 
     def discard(self, is_outdated: Callable[[str], bool]) -> None:
@@ -106,8 +112,14 @@ class TransferQueue:
 
     def _start_batches(self) -> None:
         for lane, queued in self._queued.items():
-            while queued and sum(_lane(batch.steps[0]) == lane for batch in self.in_flight) < _SLOTS:
+            while queued and self._may_start(lane, next(iter(queued.values()))[1]):
                 self._start(_take_batch(queued))
+
+    def _may_start(self, lane: _Lane, step: Step) -> bool:
+        running = [batch for batch in self.in_flight if _lane(batch.steps[0]) == lane]
+        if not rate_limit.is_limited():
+            return len(running) < _SLOTS
+        return may_pass(transfer_size(step), (max(map(transfer_size, batch.steps)) for batch in running))
 
     def _start(self, batch: Batch) -> None:
         def ended(task: asyncio.Task[None]) -> None:
@@ -129,15 +141,17 @@ class TransferQueue:
 
 
 def _lane(step: Step) -> _Lane:
-    return step.action, sum(transfer_size(step) > limit for limit in _SIZE_CLASSES)
+    size_classes = () if rate_limit.is_limited() else _SIZE_CLASSES
+    return step.action, sum(transfer_size(step) > limit for limit in size_classes)
 
 
 def _take_batch(queued: dict[str, tuple[Observation, Step]]) -> Batch:
     """Remove the first step from `queued`, with as many further steps of the same pass as fit into a batch."""
     batch, size = Batch(next(iter(queued.values()))[0], []), 0
+    size_max = rate_limit.bytes_within(_BATCH_S, _BATCH_BYTES)
     for seen, step in queued.values():
         size += transfer_size(step)
-        if batch.steps and (seen is not batch.seen or size > _BATCH_BYTES):
+        if batch.steps and (seen is not batch.seen or size > size_max):
             break
         batch.steps.append(step)
     for key in batch.keys:

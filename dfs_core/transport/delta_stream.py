@@ -64,14 +64,14 @@ def compress(data: memoryview) -> bytes | None:
     return frame if len(frame) < len(data) - len(data) // 32 else None
 
 
-def encode(pieces: Iterable[Piece]) -> list[Segment]:
-    """Return the segments for `pieces`. CPU-bound."""
+def encode(pieces: Iterable[Piece], new_bytes_max: int = NEW_BYTES_MAX) -> list[Segment]:
+    """Return the segments for `pieces`, each with at most `new_bytes_max` new bytes. CPU-bound."""
     segments: list[Segment] = []
     copies: list[bytes] = []
     new: list[memoryview] = []
     new_bytes = before = copied = 0
-    for piece in _limited(pieces):
-        if len(copies) == COPIES_MAX or (not isinstance(piece, Copy) and new_bytes + len(piece) > NEW_BYTES_MAX):
+    for piece in _limited(pieces, new_bytes_max):
+        if len(copies) == COPIES_MAX or (not isinstance(piece, Copy) and new_bytes + len(piece) > new_bytes_max):
             segments.append(_segment(copies, new, copied))
             copies, new, new_bytes, before, copied = [], [], 0, 0, 0
         if isinstance(piece, Copy):
@@ -83,12 +83,12 @@ def encode(pieces: Iterable[Piece]) -> list[Segment]:
     return [*segments, _segment(copies, new, copied)] if copies or new else segments
 
 
-def _limited(pieces: Iterable[Piece]) -> Iterator[Piece]:
+def _limited(pieces: Iterable[Piece], size_max: int) -> Iterator[Piece]:
     for piece in pieces:
         if isinstance(piece, Copy):
             yield piece
         else:
-            yield from (piece[at : at + NEW_BYTES_MAX] for at in range(0, len(piece), NEW_BYTES_MAX))
+            yield from (piece[at : at + size_max] for at in range(0, len(piece), size_max))
 
 
 def _segment(copies: list[bytes], new: list[memoryview], copied: int) -> Segment:
@@ -102,9 +102,11 @@ def encode_receipt(receipt: bytes, length: int) -> Segment:
     return Segment(HEADER.pack(RECEIPT, 0, len(receipt)), receipt, length)
 
 
-def encode_next(matcher: BlockMatcher | None, data: bytes | memoryview, *, last: bool = False) -> list[Segment]:
+def encode_next(
+    matcher: BlockMatcher | None, data: bytes | memoryview, *, last: bool = False, new_bytes_max: int = NEW_BYTES_MAX
+) -> list[Segment]:
     """Return the segments for the next bytes of a file. `matcher` is None if there is no base. CPU-bound."""
-    return encode([memoryview(data)] if matcher is None else matcher.feed(data, last=last))
+    return encode([memoryview(data)] if matcher is None else matcher.feed(data, last=last), new_bytes_max)
 
 
 async def send_segment(send: Callable[[bytes | memoryview], Awaitable[None]], segment: Segment) -> None:

@@ -147,9 +147,14 @@ class Exchange(BaseExchange, Generic[Reply]):
         """
         self._state.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
 
-    def grant_credit_at_once(self) -> None:
-        """Grant credit after every read, so that the other side does not take a very slow reader for a stalled one."""
-        self._state.incoming.grants_at_once = True
+    def give_up_credit(self) -> None:
+        """Send only the bytes for which the requester calls `grant_credit`. The responder calls it before its reply."""
+        self._state.outgoing.limit_window(0)
+
+    def grant_credit(self, size: int) -> None:
+        """Let the other side send `size` more bytes. From the first call on, it gets no other credit."""
+        self._state.incoming.grant(size)
+        self._grant_credit()
 
     def set_pressure(self, is_memory_short: bool) -> None:
         """Narrow the window of the incoming stream while memory is short, and widen it again afterwards."""
@@ -176,7 +181,8 @@ class Exchange(BaseExchange, Generic[Reply]):
         incoming = self._state.incoming
         while not incoming.readable:
             self._raise_if_aborted()
-            await self.link.in_time(self._wait_for_peer(self._readable))
+            # A peer that grants credit is still reading, and may reply only when it has caught up.
+            await self._wait_with_progress(self._readable, lambda: self._state.outgoing.credit)
         if not incoming.ended:  # a stream that has arrived completely stays readable after an abort
             self._raise_if_aborted()
         data = incoming.take(size_max)

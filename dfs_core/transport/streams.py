@@ -117,7 +117,7 @@ class ReceiveStream:
         self._temporary: memoryview | None = None  # receives the data for which the reader has offered no room
         self._temporary_bytes = 0
         self._unread: deque[memoryview] = deque()  # earlier temporary buffers, oldest first
-        self.grants_at_once = False  # see `credit_due`
+        self._chosen_credit: int | None = None  # passed to `grant` and not sent yet; None while the window decides
         self.ending = False  # the header of the last frame has arrived
         self.ended = False  # the payload of the last frame has arrived too
 
@@ -244,13 +244,23 @@ class ReceiveStream:
         """Let the window shrink to `window` bytes. Credit that was already granted stays valid."""
         self._window.smallest = min(self._window.smallest, window)
 
+    def grant(self, credit: int) -> None:
+        """Make `credit` due. From now on, reading no longer earns the sender any."""
+        self._chosen_credit = (self._chosen_credit or 0) + credit
+
     def credit_due(self, now: float = 0.0) -> int:
         """Return the flow control credit to grant to the sender now, and count it as granted.
 
         The credit fills the window again. To save CREDIT frames, it is 0 until more than half of the smallest window
-        has been read since the last grant, unless `grants_at_once` is set. It is also 0 if the stream is ending.
+        has been read since the last grant. It is also 0 if the stream is ending.
         """
-        if self.ending or self._read_since_grant <= (0 if self.grants_at_once else self._window.smallest // 2):
+        if self.ending:
+            return 0
+        if self._chosen_credit is not None:
+            due, self._chosen_credit = self._chosen_credit, 0
+            self.credit += due
+            return due
+        if self._read_since_grant <= self._window.smallest // 2:
             return 0
         self._window.delivered(self._read_since_grant, now)
         self._granted -= self._read_since_grant

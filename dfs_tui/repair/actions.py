@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING
 
-from dfs_core.client import WorkerStatus
+from dfs_core.client import InvalidInput, WorkerStatus
+from dfs_core.client.texts.rate_text import refuse_bits
 from dfs_tui.cluster.controller_base import Controller
 from dfs_tui.cluster.events import RepairLimitAsked
 from dfs_tui.cluster.shared_value_types import Level
@@ -207,6 +208,11 @@ class RepairActions(Controller):
 
     async def set_repair_rate(self, rate: str) -> None:
         """Run the command `:repair RATE`, which sets the repair rate limit."""
+        try:
+            refuse_bits(rate)
+        except InvalidInput as error:
+            self.show_message(f"{error}.", Level.WARNING)
+            return
         bytes_s = parse_size(rate)
         if bytes_s is None:
             self.show_message(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)

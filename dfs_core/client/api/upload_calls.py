@@ -24,7 +24,7 @@ from dfs_core.client.connections.connection import (
     while_busy,
 )
 from dfs_core.client.local_files.upload_sources import FileSource, StreamSource
-from dfs_core.client.transfers import batch, upload
+from dfs_core.client.transfers import batch, rate_limit, upload
 from dfs_core.client.transfers.repeatable_source import RepeatableSource
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.client.units.sqlite.sources import open_or_snapshot
@@ -250,6 +250,7 @@ class UploadCalls(KeyCalls):
         attributes: Mapping[str, str] | None,
     ) -> FileStored:
         """Make one attempt to upload `source`, from its beginning."""
+        await rate_limit.wait_for_turn(files=1)
         request = msgspec.structs.replace(request, id=upload.new_upload_id())  # the node may have barred an earlier id
         record_uploads([request])
         if isinstance(source, FileSource):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from dfs_core.client.texts.rate_text import refuse_bits
 from dfs_core.errors import InvalidInput
 from dfs_core.model.quantities import parse_duration, parse_size
 from dfs_core.model.setting_values import WORDS, is_duration, is_size
@@ -37,7 +38,10 @@ def parse_value(name: str, text: str) -> int:
     if is_duration(name):
         return int(parse_duration(text) * 1000)
     if is_size(name):
-        return parse_size(text.removesuffix("/s") if name.endswith("_s") else text)
+        if name.endswith("_s"):
+            refuse_bits(text)
+            text = text.removesuffix("/s")
+        return parse_size(text)
     raise InvalidInput(f"{name} must be a whole number, not {text!r}")
 
 

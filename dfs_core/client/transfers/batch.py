@@ -268,7 +268,7 @@ async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
     for file in files:
         link.connection.check_understood(file)  # the link itself checks only the fields of the request
     size = sum(len(file.content) for file in files)
-    await rate_limit.wait_for_turn(size)
+    await rate_limit.wait_for_turn(len(files), size)
     if uses_deltas(link) and DELTA_BYTES_MIN <= size <= BATCH_BYTES_MAX and len(files) <= SMALL_FILES_MAX:
         from dfs_core.client.transfers import delta_upload  # imported late: local clients do not need zstd
 
@@ -289,11 +289,11 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
     """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
     size_max = min(sum(entry.size for entry in entries), BATCH_BYTES_MAX)
-    request = RetrieveFiles(files, size_max, delta=uses_deltas(link))
+    request = RetrieveFiles(files, size_max, delta=uses_deltas(link), rate=rate_limit.current_rate())
+    await rate_limit.wait_for_turn(len(files))
     async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S) as exchange:
         reply = await exchange.wait_reply()  # no deadline: the node first fetches the contents from other nodes
         if not reply.sizes:
-            await rate_limit.wait_for_turn(sum(len(one.content) for one in reply.contents))
             return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])
         size = sum(reply.sizes)
         if len(reply.sizes) != len(reply.contents) or min(reply.sizes) < 0 or size > size_max:
@@ -301,7 +301,7 @@ async def retrieve_batch(link: Link, entries: Sequence[KeyEntry], *, views: bool
                 f"malformed reply: the node announced {size} bytes, but at most {size_max} were requested"
             )
         data = memoryview(bytearray(size))
-        read = await open_stream(exchange, delta=request.delta)
+        read = await open_stream(exchange, size, delta=request.delta)
         exchange.widen_window()
         if await read(data) != size:
             raise RemoteProtocolError(f"malformed reply: the node announced {size} bytes but sent fewer")

@@ -11,7 +11,6 @@ import contextlib
 import os
 import stat
 import threading
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -58,7 +57,7 @@ class LocalBase:
             return sign(self._read(start, min(step, layout.signed_bytes - start)), layout.block_bytes)
 
         for start in range(0, layout.signed_bytes, step):
-            await exchange.send(await asyncio.to_thread(sign_from, start))
+            await rate_limit.send(exchange, await asyncio.to_thread(sign_from, start))
 
     async def read(self, offset: int, length: int) -> bytes:
         """Return up to `length` bytes from `offset`, or none if that is beyond the size that the file had."""
@@ -74,9 +73,9 @@ class LocalBase:
         return data.ljust(length, b"\0")
 
 
-async def open_decoder(exchange: Exchange, base: LocalBase | None) -> DeltaDecoder:
+async def open_decoder(exchange: Exchange, reader: rate_limit.StreamReader, base: LocalBase | None) -> DeltaDecoder:
     """Return the decoder for a download's delta stream, after sending the signature of `base` if there is one."""
-    read = partial(rate_limit.read_into, exchange)
+    read = reader.read_into
     if base is None:
         return DeltaDecoder(read, malformed=RemoteProtocolError, read_weighted=read)
     await base.send_signature(exchange)

@@ -94,12 +94,14 @@ async def _with_signatures(link: Link, bases: Sequence[BaseVersion]) -> list[_Ba
     """Fetch the signatures of those `bases` whose content differs from the upload."""
     signatures: dict[BaseVersion, bytes] = {}
     if differing := [base for base in bases if not base.same]:
-        request = SignVersions([FileVersion(base.key, base.version) for base in differing])
+        request = SignVersions([FileVersion(base.key, base.version) for base in differing], rate_limit.current_rate())
         async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S, last=True) as exchange:
             await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
-            for base in differing:
-                signature = bytearray(BlockLayout.of(base.size).signature_bytes)
-                if await exchange.read_into(signature) != len(signature):
+            sizes = [BlockLayout.of(base.size).signature_bytes for base in differing]
+            reader = rate_limit.StreamReader(exchange, sum(sizes))
+            for base, size in zip(differing, sizes, strict=True):
+                signature = memoryview(bytearray(size))
+                if await reader.read_into(signature) != size:
                     raise RemoteProtocolError("malformed reply: a signature is too short")
                 signatures[base] = bytes(signature)
     return [_Base(FileVersion(base.key, base.version), base.size, signatures.get(base)) for base in bases]

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -99,13 +98,14 @@ def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -
     return RetrieveFile(key=name, version=version, start=start, end=end)
 
 
-async def open_stream(exchange: Exchange, *, delta: bool, base: LocalBase | None = None) -> ReadInto:
-    """Return the function that reads a download's bytes. `delta` says whether a delta was requested."""
+async def open_stream(exchange: Exchange, length: int, *, delta: bool, base: LocalBase | None = None) -> ReadInto:
+    """Return the function that reads the `length` bytes of a download. `delta` says whether it is a delta."""
+    reader = rate_limit.StreamReader(exchange, length)
     if not delta:
-        return functools.partial(rate_limit.read_into, exchange)
+        return reader.read_into
     from dfs_core.client.transfers.delta_download import open_decoder  # imported late: local clients do not need zstd
 
-    return (await open_decoder(exchange, base)).read_into
+    return (await open_decoder(exchange, reader, base)).read_into
 
 
 def _reused_buffers(size: Callable[[], int]) -> Iterator[memoryview]:
@@ -134,6 +134,8 @@ class Retrieval:
         """Prepare the download. The node does not send the blocks that `base` has."""
         if uses_deltas(link):
             request = msgspec.structs.replace(request, delta=True, base_size=base.size if base else 0)
+        if rate := rate_limit.current_rate():  # content inside the reply could not wait for its turn
+            request = msgspec.structs.replace(request, rate=rate, at_once=False)
         self._link = link
         self._request = request
         self.base = base
@@ -144,6 +146,7 @@ class Retrieval:
         self._node_waiting = False  # the node is waiting for the client to choose between a passed file and the stream
 
     async def __aenter__(self) -> Self:
+        await rate_limit.wait_for_turn(files=1)
         exchange = self._exchange = await self._link.open(self._request, timeout_s=REQUEST_TIMEOUT_S)
         try:
             reply = await exchange.reply(timeout_s=CLIENT_REPLY_TIMEOUT_S)
@@ -161,7 +164,6 @@ class Retrieval:
             self._check_end(blake3(reply.content))
             self.content = reply.content
             self._unread = memoryview(reply.content)
-            await rate_limit.wait_for_turn(len(reply.content))
         return self
 
     async def __aexit__(
@@ -188,7 +190,9 @@ class Retrieval:
         if self._node_waiting:
             self._node_waiting = False
             await self._exchange.finish()  # no file is passed, so the node sends the stream
-        self._read = self._read or await open_stream(self._exchange, delta=self._request.delta, base=self.base)
+        self._read = self._read or await open_stream(
+            self._exchange, self.length, delta=self._request.delta, base=self.base
+        )
         self._exchange.widen_window(2 * len(buffer))  # the node may send two blocks ahead
         size = await self._read(buffer)
         self._remaining -= size

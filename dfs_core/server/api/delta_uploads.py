@@ -102,6 +102,8 @@ class BasesApi:
     @answers(SignVersions)
     async def _sign_versions(self, exchange: Exchange, request: SignVersions) -> None:
         _check_count(request.files)
+        if request.rate:
+            exchange.give_up_credit()
         versions = await _open_bases(self._lookup, request.files)
         async with self._places.place_for(exchange):
             await exchange.respond(Done())

@@ -439,6 +439,8 @@ class DownloadApi:
     @answers(RetrieveFile)
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
         """Look up a version, and send its metadata and the requested range of its content."""
+        if request.rate:
+            exchange.give_up_credit()
         opened = await self._lookup.find(request.key, request.hash, request.version)
         start, end = check_range(request.start, None if request.end < 0 else request.end, opened.head.size)
         length = end - start
@@ -488,7 +490,7 @@ class DownloadApi:
             with closing(passed):
                 yield passed
         elif request.delta:  # over the connection, without the parts that the client's older file has
-            yield await DeltaTarget.open(exchange, request.base_size)
+            yield await DeltaTarget.open(exchange, request.base_size, request.rate)
         else:  # over the connection
             yield exchange
 
@@ -549,6 +551,8 @@ class DownloadApi:
             raise InvalidInput(
                 f"malformed request: a batch download can have at most {BATCH_BYTES_MAX} bytes, not {request.size_max}"
             )
+        if request.rate:
+            exchange.give_up_credit()
         keys = [file.key for file in request.files]
         cancel_text = "the download was cancelled"
         async with (

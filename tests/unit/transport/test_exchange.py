@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from dfs_core.client.transfers import rate_limit
 from dfs_core.encoding.control_messages import EventsDropped
 from dfs_core.encoding.message_base import Done
 from dfs_core.encoding.peer_messages import AskChunks, AskMembers, ChunkFollows, FetchChunk, StoreChunk
@@ -17,7 +16,7 @@ from dfs_core.errors import (
     PeerUnreachable,
     RemoteProtocolError,
 )
-from dfs_core.limits import STREAM_CREDIT_BYTES
+from dfs_core.limits import STREAM_STALL_S
 from dfs_core.model.consensus.raft_types import TimeoutNow
 from tests.support.virtual_time import advance_until, settle
 
@@ -120,20 +119,16 @@ async def test_a_transfer_may_take_any_time_but_must_not_stall(monkeypatch):
         assert turns == 4
 
 
-async def test_a_reader_with_a_rate_limit_lets_the_sender_progress_after_each_piece():
-    sent = []
-
+async def test_a_peer_that_reads_slowly_may_take_any_time_to_reply_on_its_stream():
     async def handler(exchange):
-        await exchange.respond(ChunkFollows(2 * STREAM_CREDIT_BYTES))
-        for size in (STREAM_CREDIT_BYTES, 100, STREAM_CREDIT_BYTES):
-            await exchange.send(bytes(size))
-            sent.append(size)
+        await exchange.respond(ChunkFollows(1))
+        for _ in range(3):
+            await asyncio.sleep(0.9 * STREAM_STALL_S)
+            exchange.grant_credit(1)
+        await exchange.send(b"!")
 
     async with answered_by(handler) as link, await link.open(FetchChunk(b"a"), timeout_s=5) as exchange:
-        await advance_until(lambda: len(sent) == 1)
-        with rate_limit.limited_rate(10_000):
-            await rate_limit.read_into(exchange, memoryview(bytearray(100)))
-        await advance_until(lambda: len(sent) == 2)
+        assert await exchange.read(1) == b"!"
 
 
 async def test_many_requests_cancelled_at_once_are_limited():

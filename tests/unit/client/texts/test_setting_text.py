@@ -17,3 +17,9 @@ def test_a_value_can_be_typed_as_it_is_displayed():
 def test_a_doubtful_duration_is_refused(text):
     with pytest.raises(InvalidInput):
         parse_value("removed_ms", text)
+
+
+def test_a_speed_that_may_mean_bits_is_refused():
+    assert parse_value("repair_bytes_s", "80MB/s") == 80_000_000
+    with pytest.raises(InvalidInput, match="ambiguous"):
+        parse_value("repair_bytes_s", "80Mb/s")

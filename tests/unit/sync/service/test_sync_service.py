@@ -2,7 +2,6 @@
 
 import asyncio
 import errno
-import os
 import platform
 import shutil
 import threading
@@ -19,7 +18,6 @@ from dfs_core.sync.service.cluster_change import change_cluster, examine_for_clu
 from dfs_core.sync.service.config import NodeTarget, find, load_folders
 from dfs_core.sync.service.state import write_state
 from dfs_core.sync.service.status_text import details, summary
-from dfs_core.util.bandwidth import Bandwidth
 from tests.support.sync_machines import Machine
 from tests.support.virtual_time import advance, advance_until
 from tests.unit.client.conftest import on_disk, refusing, write
@@ -35,19 +33,6 @@ def machine(world, tmp_path):
 
 def is_same(state):
     return state.state == "same"
-
-
-async def test_a_folder_transfers_within_its_limit(machine, folder, monkeypatch):
-    turns = []
-
-    async def acquire(bandwidth, count):
-        turns.append((bandwidth.limit, count))
-
-    monkeypatch.setattr(Bandwidth, "acquire", acquire)
-    machine.add(folder, limit_rate=2**20)
-    (folder / "a").write_bytes(os.urandom(3 * 2**20))  # so large that it is sent beside the pass
-    async with machine.running(is_same):
-        assert sum(count for limit, count in turns if limit == 2**20) == 3 * 2**20
 
 
 async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder, caplog):

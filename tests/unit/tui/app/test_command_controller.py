@@ -75,6 +75,8 @@ async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.sees("Repair is limited to 80.0 MiB/s")
     await drive.command("repair fast")
     await drive.sees("'fast' is not a rate")
+    await drive.command("repair 80Mb/s")
+    await drive.sees("80Mb/s is ambiguous")
     key = sorted(drive.cluster.keys)[2]
     await drive.command(f"verify {key}")
     await drive.sees(f"{key}: 468 good copies of 156 chunks")
