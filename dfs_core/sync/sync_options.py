@@ -16,12 +16,12 @@ class SyncOptions(NamedTuple):
     """The options of a sync run.
 
     `max_delete` is the number of files that one run may remove on each side. If it is None, the run asks for
-    confirmation if it is the first, or if hardly any files would be left. A nonzero `confirmed` is the number of
-    removals that the user has allowed for this run, and overrides `max_delete`. `confirmation` identifies specific
-    files whose change the user has accepted. `node_arguments` are the command-line options that select the node, for
-    suggested commands. With `brings_back`, the files that `plan.guard` holds get their stored version again, and the
-    confirmed ones of `plan.returned_files` are deleted. `returned` is the answer for all of those; by default,
-    `confirmed` uploads them.
+    confirmation if it is the first, or if hardly any files would be left. It always asks if its source was emptied.
+    A nonzero `confirmed` is the number of removals that the user has allowed for this run, and overrides `max_delete`.
+    `confirmation` identifies specific files whose change the user has accepted. `node_arguments` are the command-line
+    options that select the node, for suggested commands. With `brings_back`, the files that `plan.guard` holds get
+    their stored version again, and the confirmed ones of `plan.returned_files` are deleted. `returned` is the answer
+    for all of those; by default, `confirmed` uploads them.
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]

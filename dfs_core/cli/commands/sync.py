@@ -111,10 +111,11 @@ def sync(
     version is renamed in the same way. If many files have gone back to older versions, sync asks before it stores them.
 
     The first sync of FOLDER asks before it removes anything, unless you set a limit with --max-delete. A later run asks
-    if it would remove nearly everything, or a stored file that did not come from FOLDER. It makes all other changes
-    first. If a disk that was mounted during the last run is missing, it asks before it changes anything. Without a
-    terminal, it exits with code 16 instead of asking. Use --yes only for a single run that you have checked: it
-    confirms everything, even a missing disk.
+    if it would remove nearly everything, or a stored file that did not come from FOLDER. If only hidden files are left
+    in the source, or none, it asks despite --max-delete. It makes all other changes first. If a disk that was mounted
+    during the last run is missing, it asks before it changes anything. Without a terminal, it exits with code 16
+    instead of asking. Use --yes only for a single run that you have checked: it confirms everything, even a missing
+    disk.
 
     The first run with --both holds back local files that were deleted or renamed in KEY, as after a restore from a
     backup, and asks about them. --yes uploads them again, and --delete-returned deletes them in FOLDER.

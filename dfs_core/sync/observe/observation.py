@@ -103,7 +103,7 @@ class Observation:
         self.omissions: list[Note] = []  # apart from `summary.left_out`, of which the pass may still delete some
         self.summary = ComparisonSummary(0, False, [])
         self.compared_keys: list[str] = []  # the keys that were compared, each with everything below it
-        self.overlap = Overlap()
+        self.overlap = Overlap(root.key)
         self.new_files = NewFiles.empty()  # those that `compare` has not returned
         self.matching = PackedPairs()  # those of `compare_packed` that only need to be recorded
         self.kept = PackedPairs()  # the files that `compare` has not returned because they stay at the destination

@@ -12,13 +12,20 @@ MASS_DELETION_MIN = 10  # removing fewer files is an ordinary deletion, unless n
 _GONE_FRACTION = 0.75
 
 
+def is_hidden(key: str, top: str) -> bool:
+    """Return whether a name on the way from the folder `top` to its file `key` begins with a dot."""
+    return key.find("/.", len(top)) >= 0
+
+
 class Overlap:
     """Statistics on how much the two sides of a sync have in common.
 
     They record which directories exist on each side, and which of them have files on both sides.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, top: str) -> None:
+        self._top = top  # the key prefix of the synced folder
+        self.has_visible_local_file = self.has_visible_stored_file = False  # see `is_hidden`
         self.files = 0  # files that exist on both sides
         self._folders: tuple[set[str], set[str]] = set(), set()  # directories on disk, and in the cluster
         self._common: set[str] = set()  # directories below which both sides have a file
@@ -30,6 +37,10 @@ class Overlap:
         folder = key.rpartition("/")[0]
         is_common = found is not None and entry is not None and not is_folder_key(key)
         self.files += is_common
+        is_known = self.has_visible_local_file and self.has_visible_stored_file
+        if not is_known and not is_folder_key(key) and not is_hidden(key, self._top):
+            self.has_visible_local_file |= found is not None
+            self.has_visible_stored_file |= entry is not None
         if is_common and folder in self._visibly_common:  # fast path for nearly all files
             return
         for side, there in zip(self._folders, (found, entry), strict=True):
@@ -75,10 +86,10 @@ class Overlap:
             return False
         return lost - self._largest_project(gone, self._folders[0 if on_disk else 1]) >= MASS_DELETION_MIN
 
-    def only_hidden_left(self, top: str, gone: Collection[str], added: Iterable[str]) -> bool:
-        """Return whether the folder `top` looks as after `rm -rf *`, which spares most files of some homes."""
-        hidden = f"{top}/."
-        if top in self._visibly_common or not all(key.startswith(hidden) for key in added):
+    def only_hidden_left(self, gone: Collection[str], added: Iterable[str]) -> bool:
+        """Return whether the folder looks as after `rm -rf *`, which spares most files of some homes."""
+        hidden = f"{self._top}/."
+        if self._top in self._visibly_common or not all(key.startswith(hidden) for key in added):
             return False
         return sum(not key.startswith(hidden) for key in gone) >= MASS_DELETION_MIN
 

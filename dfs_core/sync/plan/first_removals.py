@@ -3,7 +3,7 @@
 A one-way `sync --delete` removes whatever its source lacks. A directory without a sync base may be half restored, or
 may belong to somebody else, and one that `put -r` or `get -r` has copied was never meant as a mirror. Its sync stays
 the first one until these removals are answered, or are no longer needed. `--max-delete` is such an answer, so that a
-script in a new container needs no `--yes`.
+script in a new container needs no `--yes`, unless the source has no files (`guard_rules`).
 
 A two-way sync and a synced folder remove only files that an earlier sync has seen on both sides, so they need no rule.
 """

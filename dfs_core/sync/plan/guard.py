@@ -13,12 +13,12 @@ from itertools import chain
 
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
-from dfs_core.client.tree import Problem, has_files
+from dfs_core.client.tree import Problem
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.plan.first_removals import FirstRemovals, find_first_removals
 from dfs_core.sync.plan.foreign_files import ForeignSteps
 from dfs_core.sync.plan.guard_evidence import PassChanges
-from dfs_core.sync.plan.guard_rules import Evidence, decide, mass_deletion
+from dfs_core.sync.plan.guard_rules import Evidence, decide, mass_deletion, needs_answer_despite_limit
 from dfs_core.sync.plan.ignore_file_changes import drops_rules, excluded_in_cluster
 from dfs_core.sync.plan.losses import Loss, SpoiledFiles, in_history, is_tidied_up, replaces_synced_version
 from dfs_core.sync.plan.questions import (
@@ -105,7 +105,8 @@ class _Guard:
         self._uploads = changes.uploads
         self._evidence = evidence
         self._max_delete = self._seen.options.confirmed or self._seen.options.max_delete
-        self._findings = decide(evidence, self._max_delete)
+        self._findings = decide(evidence, self._max_delete, is_answer=bool(self._seen.options.confirmed))
+        self._is_emptied = any(map(needs_answer_despite_limit, (evidence.missing_here, evidence.missing_there)))
 
     async def verdict(self) -> Verdict:
         options = self._seen.options
@@ -120,7 +121,8 @@ class _Guard:
         if losses:
             await self._ask(verdict, losses)
         else:
-            is_mass_removal = bool(mass_deletion(self._evidence.missing_here))
+            gone = self._evidence.missing_here
+            is_mass_removal = bool(mass_deletion(gone) or (options.confirmed and needs_answer_despite_limit(gone)))
             judgement.confirms_removals = is_mass_removal or options.confirmation.has_matched
             if self._changes.has_other_question and self._foreign.replaced_files:
                 verdict.held = self._held_keys(self._foreign.all)
@@ -156,12 +158,13 @@ class _Guard:
         holds_foreign = bool(deleted) or losses.keys() != self._first.files.keys()
         verdict.held = self._held_keys([*affected, *self._foreign.all] if holds_foreign else affected)
         if verdict.held:
-            if await self._is_about_first_sync(losses):
+            if losses == self._first.files and not self._is_emptied:  # `--max-delete` answers for all of them
                 waiting_uploads = self._foreign.replaced_files if holds_foreign else ()
                 judgement.question = first_sync_question(self._seen, sorted(losses), waiting_uploads)
             else:
-                max_delete = self._max_delete if deleted else None
-                judgement.question = await question_about(self._seen, losses, max_delete, self._foreign)
+                judgement.question = await question_about(
+                    self._seen, losses, self._foreign, self._exceeded_limit(), is_emptied=self._is_emptied
+                )
             # A caller confirms with the count as its limit, so it must include the rest of a held repository.
             waiting = verdict.held.intersection(self._evidence.missing_here.counted)
             judgement.question.count += len(waiting.difference(losses))
@@ -169,9 +172,10 @@ class _Guard:
         judgement.unconfirmed_entries = {step.pair.key: step.unconfirmed_entry() for step in deleted}
         judgement.may_be_wrong_disk = any(losses[step.pair.key] is Loss.MISSING_HERE for step in deleted)
 
-    async def _is_about_first_sync(self, losses: Mapping[str, Loss]) -> bool:
-        """Return whether `--max-delete` answers for all `losses`. An empty directory is more likely a missing disk."""
-        return losses == self._first.files and await asyncio.to_thread(has_files, self._seen.real_folder)
+    def _exceeded_limit(self) -> int | None:
+        """Return the user's limit for deletions if one side exceeds it, and otherwise None."""
+        limit, sides = self._max_delete, (self._evidence.missing_here, self._evidence.missing_there)
+        return limit if limit is not None and any(gone.exceed(limit) for gone in sides) else None
 
     def _records(self, held: Mapping[str, Loss]) -> dict[str, GuardRecord]:
         changes = self._changes

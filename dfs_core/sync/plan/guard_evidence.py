@@ -12,7 +12,8 @@ from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.sync.observe.local_tree import exists_behind
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.readers import disk
-from dfs_core.sync.plan.guard_rules import Deletions, Evidence, mass_deletion
+from dfs_core.sync.observe.tree_overlap import is_hidden
+from dfs_core.sync.plan.guard_rules import Deletions, Evidence, mass_deletion, needs_answer_despite_limit
 from dfs_core.sync.plan.losses import (
     Loss,
     SpoiledFiles,
@@ -130,7 +131,7 @@ class PassChanges:
 
     async def _missing_there(self, steps: Sequence[Step]) -> Deletions:
         gone = await self._deletions(steps)
-        if not mass_deletion(gone):  # this saves the request
+        if not mass_deletion(gone) and not needs_answer_despite_limit(gone):  # this saves the request
             return gone
         versions = {step.pair.key: step.base.version for step in steps if step.base}
         confirmed = await self.seen.cluster.confirmed_deletions(versions)
@@ -160,18 +161,30 @@ class PassChanges:
             were_never_stored=not is_local and all(step.base is None for step in gone),
             are_replaced=len(gone) <= len(new) and not any(step.never_shared for step in gone),
             tidied=tidied,
+            is_emptied=await self._is_emptied(counted, is_local=is_local),
         )
         if not mass_deletion(worst_case):  # this saves counting the other files
-            return Deletions(keys, counted, tidied=tidied)
+            return worst_case
         if self.seen.is_whole:
             renames = [step for step in self.steps if step.action in RENAMES]
             added = (step.pair.key for step in (*new, *renames))
-            hardly_any_left = overlap.only_hidden_left(self.seen.root.key, counted, added) or overlap.hardly_any_left(
+            hardly_any_left = overlap.only_hidden_left(counted, added) or overlap.hardly_any_left(
                 counted, on_disk=is_local, spoiled=len(spoiled), renamed=len(renames)
             )
         else:
             hardly_any_left = 0 < await asyncio.to_thread(self.seen.base.file_count) <= len(gone) + len(spoiled)
         return replace(worst_case, hardly_any_left=hardly_any_left)
+
+    async def _is_emptied(self, gone: Collection[str], *, is_local: bool) -> bool:
+        """Return `Deletions.is_emptied` for the side that lacks the keys in `gone`."""
+        seen, top = self.seen, self.seen.root.key
+        if seen.overlap.has_visible_local_file if is_local else seen.overlap.has_visible_stored_file:
+            return False
+        visible = sum(not is_hidden(key, top) for key in gone)
+        if seen.is_whole:
+            # A folder that has only hidden files is emptied only when the last of them go.
+            return bool(visible) or not seen.overlap.files
+        return bool(visible) and not await asyncio.to_thread(seen.base.has_more_visible_files, top, visible)
 
 
 def _loss_of(record: GuardRecord) -> Loss:

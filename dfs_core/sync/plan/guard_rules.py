@@ -5,6 +5,9 @@
 - None or hardly any of the files that both sides had are left.
 - A symlink has replaced a directory whose files still exist behind it.
 
+The user's limit for deletions replaces the last two rules, unless the side that lacks the files was *emptied*: it has
+no file left outside names with a leading dot. A script sets its limit once, and cannot mean that.
+
 A backup also asks about each foreign file that it would remove (`foreign_files`). These count in none of the rules.
 A first sync asks about every removal (`first_removals`).
 
@@ -15,7 +18,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from dfs_core.client.filename_key_mapping import is_below
 from dfs_core.sync.observe.tree_overlap import MASS_DELETION_MIN
@@ -37,6 +40,10 @@ class Deletions:
     were_never_stored: bool = False  # such local files are kept anyway
     are_replaced: bool = False  # that side has at least as many new files
     tidied: int = 0  # how many of `keys` git has tidied up
+    is_emptied: bool = False  # without them, that side has no file outside names with a leading dot
+
+    def exceed(self, limit: int) -> bool:
+        return len(self.keys) - self.tidied > limit
 
 
 @dataclass(frozen=True)
@@ -66,10 +73,10 @@ class Findings:
     linked: Collection[str]
 
 
-def decide(evidence: Evidence, max_delete: int | None = None) -> Findings:
-    """Apply the rules. The user's `max_delete` replaces those about deletions."""
-    here = _deletions_to_confirm(evidence.missing_here, max_delete)
-    there = _deletions_to_confirm(evidence.missing_there, max_delete)
+def decide(evidence: Evidence, max_delete: int | None = None, *, is_answer: bool = False) -> Findings:
+    """Apply the rules. `max_delete` is the user's limit for deletions; with `is_answer`, it was given for this run."""
+    here = _deletions_to_confirm(evidence.missing_here, max_delete, is_answer=is_answer)
+    there = _deletions_to_confirm(evidence.missing_there, max_delete, is_answer=is_answer)
     deleted = dict.fromkeys(here, Loss.MISSING_HERE) | dict.fromkeys(there, Loss.MISSING_THERE)
     linked = _linked(evidence) if max_delete is None else ()
     is_wiped = bool(here) and max_delete is None
@@ -93,10 +100,17 @@ def mass_deletion(gone: Deletions) -> Collection[str]:
     return gone.counted if gone.hardly_any_left else gone.unconfirmed
 
 
-def _deletions_to_confirm(gone: Deletions, max_delete: int | None) -> Collection[str]:
+def needs_answer_despite_limit(gone: Deletions) -> bool:
+    """Return whether these deletions leave their side emptied, and are more than a folder's last few files."""
+    return gone.is_emptied and bool(mass_deletion(replace(gone, hardly_any_left=True, are_replaced=False)))
+
+
+def _deletions_to_confirm(gone: Deletions, max_delete: int | None, *, is_answer: bool) -> Collection[str]:
     if max_delete is None:
         return mass_deletion(gone)
-    return gone.keys if len(gone.keys) - gone.tidied > max_delete else ()
+    if gone.exceed(max_delete):
+        return gone.keys
+    return gone.counted if not is_answer and needs_answer_despite_limit(gone) else ()
 
 
 def _is_disaster(count: int, files: int) -> bool:

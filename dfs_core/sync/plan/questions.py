@@ -34,9 +34,12 @@ _SPOILED = {
 
 
 async def question_about(
-    seen: Observation, losses: Mapping[str, Loss], max_delete: int | None, foreign: ForeignSteps
+    seen: Observation, losses: Mapping[str, Loss], foreign: ForeignSteps, max_delete: int | None, *, is_emptied: bool
 ) -> Unconfirmed:
-    """Build the question about the files that the guard holds. `max_delete` is the user's limit for deletions."""
+    """Build the question about the files that the guard holds.
+
+    `max_delete` is the user's limit for deletions, if they exceed it. With `is_emptied`, no such limit answers.
+    """
     by_loss = _keys_by_loss(losses)
     remarks = foreign_facts(seen, foreign)
     if any(loss in by_loss for loss in _SPOILED):
@@ -55,7 +58,7 @@ async def question_about(
     else:
         reason = f"more than {counted(max_delete, 'file')} would be removed in one run, so none was removed"
         option = f"--max-delete {len(actions)}"
-        if foreign.unconfirmed:
+        if foreign.unconfirmed or is_emptied:
             option += " --yes"
     # Without --since, the suggested `restore` would also bring back files that were deliberately removed earlier.
     removed_at = await _first_removal_time(seen, by_loss.get(Loss.MISSING_THERE, []))

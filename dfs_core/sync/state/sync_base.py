@@ -491,6 +491,12 @@ class SyncBase:
         query = "SELECT count(*) FROM agreed WHERE (size OR ? AND mode & ? != ?) AND (? OR NOT instr(key, '/.git/'))"
         return sum(count for (count,) in self._state_file.read(query, with_empty, 0o170000, stat.S_IFDIR, with_git))
 
+    def has_more_visible_files(self, folder: str, count: int) -> bool:
+        """Return whether more than `count` files have no name below the key prefix `folder` that begins with a dot."""
+        visible = "mode & ? != ? AND NOT instr(substr(key, ?), CAST('/.' AS BLOB))"
+        query = f"SELECT 1 FROM agreed WHERE {visible} LIMIT 1 OFFSET ?"
+        return bool(list(self._state_file.read(query, 0o170000, stat.S_IFDIR, len(folder.encode()) + 1, count)))
+
     def close(self) -> str:
         """Close the database. Return a warning for the user if it could not be used, otherwise "". Idempotent."""
         self._state_file.close()

@@ -196,6 +196,62 @@ async def test_a_mass_deletion_needs_confirmation_unlike_a_deleted_or_renamed_fo
     assert len(await in_store(world)) == 2
 
 
+@pytest.mark.parametrize(
+    ("direction", "left", "is_first"),
+    [(UP, [], False), (UP, [], True), (BOTH, [".bashrc", "2024/.git/config"], False), (UP, [".bashrc"], True)],
+)
+async def test_a_limit_does_not_answer_for_an_emptied_directory(world, folder, direction, left, is_first):
+    fill(folder, *FILES[:4], *left)
+    await run_command(world.client, "store" if is_first else f"sync {direction}", folder, world.key("k"))
+    for name in FILES[:4]:
+        (folder / name).unlink()
+    for limit, advice in ((None, "--yes"), (500, "--yes"), (3, "--max-delete 4 --yes"), (4, "--yes")):
+        if limit or is_first:
+            with pytest.raises(Unconfirmed, match=f"once with {advice}, sync removes 4 files") as asked:
+                await synchronise(world, folder, direction, delete=True, max_delete=limit)
+    assert (await in_store(world)).keys() == {*FILES[:4], *left}
+    await synchronise(world, folder, direction, delete=True, max_delete=500, confirmed=asked.value.count)
+    assert (await in_store(world)).keys() == {*left}
+
+
+@pytest.mark.parametrize("direction", [DOWN, BOTH])
+async def test_a_limit_follows_an_emptied_folder_only_if_a_user_has_confirmed_that(world, folder, direction):
+    fill(source := folder.with_name("source"), *FILES[:4], ".keep")
+    await synchronise(world, source)
+    await synchronise(world, folder, direction)
+    await world.client.remove([world.key(f"k/{name}") for name in FILES[:4]])
+    with pytest.raises(Unconfirmed, match=r"4 files that are gone from .*once with --yes"):
+        await synchronise(world, folder, direction, delete=True, max_delete=500)
+    assert len(on_disk(folder)) == 5
+
+    await synchronise(world, source)
+    await synchronise(world, folder, direction)
+    shutil.rmtree(source / "2024")
+    await synchronise(world, source, delete=True, confirmed=4)
+    await synchronise(world, folder, direction, delete=True, max_delete=500)
+    assert on_disk(folder).keys() == {".keep"}
+
+
+async def test_a_limit_does_not_answer_for_a_directory_that_is_emptied_while_it_is_watched(world, folder):
+    fill(folder, "a/1", "b/1", "b/2", "b/3", ".hidden/1", ".hidden/2")
+    sync = Synchroniser(world.client, folder, world.key("k"), sync_options(delete=True, max_delete=500), Watcher())
+    await sync.run()
+    shutil.rmtree(folder / "a")
+    await sync.run([world.key("k/a")])
+    shutil.rmtree(folder / "b")
+    with pytest.raises(Unconfirmed, match="lacks 3 files"):
+        await sync.run([world.key("k/b")])
+
+
+@pytest.mark.parametrize("nights", [("monday", "tuesday"), (".dumps/monday", ".dumps/tuesday")])
+async def test_a_limit_lets_a_new_set_of_dumps_replace_the_old_one(world, folder, nights):
+    for night in nights:
+        delete_all(folder)
+        fill(folder, ".keep", *(f"{night}-{number}.sql" for number in range(12)))
+        await synchronise(world, folder, delete=True, max_delete=12)
+        assert await in_store(world) == on_disk(folder)
+
+
 @pytest.mark.parametrize("direction", Direction)
 async def test_nothing_is_changed_where_a_disk_is_missing(world, folder, mounts, direction):
     """The rest of the folder is synchronised."""
