@@ -545,7 +545,7 @@ class Unconfirmed(FileUnusable):
     set of files. `went_back` is true if the question is about files that went back or lost their content.
     `deletes` is false if a disk has changed, and confirming deletes nothing. `returned` is true if a new two-way sync
     has found local files whose keys were deleted or renamed; confirming uploads them. `unmounted` is true if the
-    cause is a disk that is not mounted.
+    cause is a disk that is not mounted. `merges` is true if a first sync would merge two sets of files.
     """
 
     code = "unconfirmed"
@@ -556,6 +556,7 @@ class Unconfirmed(FileUnusable):
     deletes = True
     returned = False
     unmounted = False
+    merges = False
 
     def __init__(
         self, path: str, reason: str | Explanation, count: int, wish: str = wish, fact: str = "", about: str = ""

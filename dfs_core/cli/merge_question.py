@@ -10,8 +10,8 @@ from dfs_core.cli.terminal import read_answer, read_text, say
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.client.filename_key_mapping import typed_key
 from dfs_core.errors import InvalidInput
+from dfs_core.sync.service.add import Merge
 from dfs_core.sync.service.config import SyncedFolder
-from dfs_core.sync.service.merge import Merge
 from dfs_core.util.format import escaped, shell_line
 
 
@@ -23,7 +23,7 @@ def ask_about_merge(folder: SyncedFolder, merge: Merge, where: NodeSelector) -> 
     if not sys.stdin.isatty():
         commands = {
             "keep them apart": _add_command(folder, merge.other_key, where),
-            "merge them": _add_command(folder, folder.key, where, "--yes"),
+            "merge them": _add_command(folder, folder.key, where, "--merge"),
         }
         raise with_commands(InvalidInput(f"{merge.reason}; nothing was changed. In a merge, {merge.effect}"), commands)
     say(f"{merge.reason}. If you merge them, {merge.effect}")
@@ -36,8 +36,9 @@ def ask_about_merge(folder: SyncedFolder, merge: Merge, where: NodeSelector) -> 
 
 
 def _add_command(folder: SyncedFolder, key: str, where: NodeSelector, *more: str) -> str:
-    """Return the command that adds the two-way `folder` with all its options under `key`."""
+    """Return the command that adds `folder` with all its options under `key`."""
     options = [
+        *(("--up",) if folder.direction == "up" else ()),
         *(() if folder.delete else ("--no-delete",)),
         *(() if folder.links == "keep" else ("--links", folder.links)),
         *(("--outside-links",) if folder.outside_links else ()),

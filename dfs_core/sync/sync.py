@@ -134,8 +134,8 @@ class Synchroniser:
         - KeyNotFound if the sync only downloads and the key prefix does not exist.
         - NoMajority if no leader confirms the key listing. A sync that only downloads has fetched the files that were
           missing locally, and has changed no other file.
-        - Unconfirmed if a disk is missing, or if the guard holds steps that look like an accident or the removals of a
-          first sync. Unless a disk is missing, all other steps have been carried out.
+        - Unconfirmed if a disk is missing or a first sync would be a merge; nothing has been changed then. Also if the
+          guard holds an accident or the removals of a first sync; all other steps have been carried out then.
         - NotEnoughCopies if files did not fit, after the others were stored. A continuous sync only reports them.
         - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
@@ -301,7 +301,7 @@ class Synchroniser:
         report.exclusions |= plan.unsaved_rules
         report_holds(report, plan.steps)
         question = plan.judgement.question
-        if question is not None and plan.lacks_own_disk and not self.options.dry_run:
+        if question is not None and plan.is_blocked and not self.options.dry_run:
             raise question
         self.planned = PlannedScope(self.root.key, seen.compared_keys, seen.summary.same, seen.new_files)
         self._update_left_out(seen, plan)

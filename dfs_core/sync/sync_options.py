@@ -21,7 +21,8 @@ class SyncOptions(NamedTuple):
     `confirmation` identifies specific files whose change the user has accepted. `node_arguments` are the command-line
     options that select the node, for suggested commands. With `brings_back`, the files that `plan.guard` holds get
     their stored version again, and the confirmed ones of `plan.returned_files` are deleted. `returned` is the answer
-    for all of those; by default, `confirmed` uploads them.
+    for all of those; by default, `confirmed` uploads them. `merges` is the answer for `plan.merges`, which by default
+    `confirmed` gives too.
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]
@@ -34,12 +35,19 @@ class SyncOptions(NamedTuple):
     brings_back: bool = False
     suggests_options: bool = True  # whether the warning of a dry run advises options of the command line
     returned: Literal["ask", "upload", "delete"] | None = None
+    merges: bool | None = None
+
+    @property
+    def allows_merge(self) -> bool:
+        return bool(self.confirmed) if self.merges is None else self.merges
 
     def accepting(self, question: Unconfirmed) -> SyncOptions:
         """Return the options that do what `question` asks about, and answer no question of another kind."""
+        if question.merges:
+            return self._replace(merges=True)
         if question.returned:
             return self._replace(confirmation=DeleteConfirmation([question.about]))
-        return self._replace(confirmed=question.count, returned=self.returned or "ask")
+        return self._replace(confirmed=question.count, returned=self.returned or "ask", merges=self.allows_merge)
 
     def deleting_returned(self, question: Unconfirmed) -> SyncOptions:
         """Return the options that delete the returned files of `question` on this machine."""

@@ -378,7 +378,10 @@ class LocalPaneActions(Controller):
         again = partial(self._synchronise, pair, request, {})
         accept = partial(again, lambda options: options.accepting(question))
         missed = f"{pair.shown}: some changes need your confirmation; press {KEY_OF['synchronise']} to sync again."
-        if question.returned:
+        if question.merges:
+            title, answers = "Merge these folders?", [Answer("Merge", accept)]
+            text = [f"{question.problem}.", "", "If that folder is somebody else's, sync with one of your own."]
+        elif question.returned:
             text = [f"{question.path}: {question.fact}.", "", f'"Upload" will {question.wish}.']
             text += ["", f'"Delete here" will {DELETE_RETURNED}.']
             delete_here = partial(again, lambda options: options.deleting_returned(question))

@@ -310,7 +310,7 @@ class SyncedFolders(Controller):
         elif (merge := checked.merge) is None:
             self._add_unless_mistaken(checked)
         else:
-            accept = Answer("Merge", partial(self._add_unless_mistaken, checked))
+            accept = Answer("Merge", partial(self._add_unless_mistaken, checked.with_merge_confirmed()))
             rename = partial(self._ask_folder, choices._replace(key=merge.other_key), target)
             text = [f"{merge.reason}.", "", f"If you merge them, {merge.effect}. Another name keeps them apart."]
             self.confirm("Merge these folders?", text, accept, Answer("Another name", rename, harmless=True))

@@ -43,6 +43,9 @@ def prompt_for(one: FolderWithState) -> Prompt:
             paragraphs.append('"Delete here" stays too, but deletes the files on this machine.')
             choices.append(Choice("Delete here", "remove"))
         return Prompt(f"Follow the folder to {target}/?", paragraphs, choices)
+    if any(question.merges for question in questions):
+        apart = "If that folder is somebody else's, stop syncing this directory, and add it with another name."
+        return Prompt("Merge these folders?", [f'"Merge" will {wanted}.', apart], [Choice("Merge", "remove")])
     if any(question.returned for question in questions):
         return Prompt(
             "Upload these files again?",

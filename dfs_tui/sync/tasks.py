@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 READ_S, SERVICE_S = 5.0, 60.0
+COMPARISON_S = 86400.0  # a comparison may have to read every file
 CHOICES = {
     "current": "keep the original and delete the conflict copy",
     "copy": "replace the original with the conflict copy",
@@ -108,7 +109,7 @@ async def add(bridge: Bridge, found: CheckedFolder) -> None:
 
     folder = found.folder
     limit = [] if folder.limit_rate is None else ["--limit-rate", str(folder.limit_rate)]
-    options = shell_line([*Excluded(folder.excludes).arguments(), *limit, *(["--yes"] if found.merge else [])])
+    options = shell_line([*Excluded(folder.excludes).arguments(), *limit, *(["--merge"] if found.merge else [])])
     line = f"dfs-core folder add {operands(folder.path, folder.key, options=options)}"
     with bridge.track_action(line, folder.path) as action:
         await _run_blocking(lambda: add_to_list(folder))
@@ -120,7 +121,7 @@ async def check_for_cluster(bridge: Bridge, folder: SyncedFolder, target: Callab
     from dfs_core.sync.service.cluster_change import examine_for_cluster
 
     reach = await _run_blocking(target)
-    return await bridge.source.call(lambda client: examine_for_cluster(client, folder, reach))
+    return await bridge.source.call(lambda client: examine_for_cluster(client, folder, reach), wait_s=COMPARISON_S)
 
 
 async def change_cluster(bridge: Bridge, folder: SyncedFolder) -> None:

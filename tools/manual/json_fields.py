@@ -935,10 +935,11 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "about": "a hash that identifies the files that the question is about",
         "returned": "true if a new folder has files whose keys were deleted or renamed; `--accept` uploads them",
         "went_back": "true if files have gone back to older versions or lost their content, false if they are missing",
-        "deletes": "false if the question is about a changed disk, and `folder resume --accept` would delete nothing",
+        "deletes": "false if the question is about a changed disk or a merge, and `--accept` would delete nothing",
         "unmounted": "true if the cause is a disk that is not mounted",
         "renamed_to": "the new name, if the folder was renamed in the cluster",
         "rename_id": "a text that identifies that rename",
+        "merges": "true if the first sync would merge the directory with other files; `--accept` allows that",
     },
     AlertSent: {
         "number": "sequence number of the alert",

@@ -78,6 +78,7 @@ def folder() -> None:
     is_flag=True,
     help="Never delete. A file that you delete locally is downloaded again (with --up, it just stays in KEY).",
 )
+@click.option("--merge", is_flag=True, help="Do not ask before merging FOLDER with other files in KEY.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option(default="keep")
 @outside_links_option
@@ -91,6 +92,7 @@ def add(
     down: bool,
     up: bool,
     no_delete: bool,
+    merge: bool,
     yes: bool,
     links: str,
     outside_links: bool,
@@ -101,11 +103,12 @@ def add(
 ) -> int:
     """Start syncing the local FOLDER with the folder KEY in the cluster.
 
-    KEY defaults to the name of FOLDER. Run the same command on each of your machines. If FOLDER and KEY both have
-    files, and neither is a copy of the other by dfs, you are asked whether to merge them or to take another KEY;
-    without a terminal, --yes merges them. If a file differs, both versions are kept, one of them as NAME.conflict-…,
-    unless dfs has stored or retrieved this directory before and only one side has changed since. Local files that were
-    deleted or renamed in the cluster, as after a restore, wait for your answer in 'dfs-core folder list'.
+    KEY defaults to the name of FOLDER. Run the same command on each of your machines. If FOLDER has files that
+    KEY lacks, and neither is a copy of the other by dfs, you are asked before they are merged with the files of KEY;
+    without a terminal, add --merge or take another KEY. If a file differs, --up replaces the stored one. Otherwise both
+    versions are kept, one of them as NAME.conflict-…, unless dfs has stored or retrieved this directory before and only
+    one side has changed since. Local files that were deleted or renamed in the cluster, as after a restore, wait for
+    your answer in 'dfs-core folder list'.
 
     To exclude more files from a synced folder, add it again with --exclude. To give it the address of another node, add
     it again with another --connect. The same goes for --limit-rate, where 0 removes the limit.
@@ -126,6 +129,7 @@ def add(
         outside_links=outside_links,
         reach=_node_target(where),
         limit_rate=limit_rate,
+        may_merge=merge or yes,
     )
 
     async def check(client: Client, key: str) -> CheckedFolder:
@@ -133,8 +137,10 @@ def add(
         return await examine(client, msgspec.structs.replace(requested, key=key or requested.key))
 
     checked = with_client(where, partial(check, key=key))
-    while checked.merge and not yes and (other_key := ask_about_merge(checked.folder, checked.merge, where)):
+    while checked.merge and (other_key := ask_about_merge(checked.folder, checked.merge, where)):
         checked = with_client(where, partial(check, key=other_key))
+    if checked.merge:
+        checked = checked.with_merge_confirmed()
     if checked.warning and not yes:
         say(checked.warning)
         if not confirmed("Add it anyway?"):
@@ -291,7 +297,7 @@ def resume(names: tuple[str, ...], accept: bool, undo: bool, delete: bool, bring
 
     If a folder is waiting for confirmation because many files were deleted, emptied or set back to older versions,
     answer with --accept or --undo. If a new folder has files that were deleted or renamed in the cluster, --accept
-    uploads them again, and --undo deletes them here.
+    uploads them again, and --undo deletes them here. If it would be merged with other files, --accept allows that.
 
     If the folder was renamed in the cluster, --accept follows it to the new name, and --undo uploads the files under
     the old name again.
@@ -348,6 +354,10 @@ def _check_answer(synced: SyncedFolder, questions: Sequence[Question], *, accept
             f"{synced.path} is missing; if it was moved, use 'dfs-core folder move'. To stop syncing it, use"
             " 'dfs-core folder remove'"
         )
+    if any(question.merges for question in questions) and (not accept or uses_former_name):
+        raise InvalidInput(
+            f"{synced.path}: use --accept to merge it with {synced.key}/, or 'dfs-core folder remove' to keep it apart"
+        )
     if accept and new_name(questions) and not deletes_here(synced):
         raise InvalidInput(f"{synced.path} never deletes local files; use --accept to follow the rename")
     if not accept and can_be_accepted and synced.direction == "down" and not new_name(questions):
@@ -361,6 +371,8 @@ def _effect_of_answer(questions: Sequence[Question], *, accept: bool) -> str:
     """Return what the sync service does after --accept, or else after --undo."""
     if new_name(questions):
         return "the files are being deleted here" if accept else "it stays with the old name"
+    if any(question.merges for question in questions):
+        return "it is being merged with the stored files"
     if any(question.returned for question in questions):  # a new folder has files that the cluster has deleted
         return "the files are being uploaded again" if accept else "the files are being deleted here"
     if any(question.went_back for question in questions):  # files were emptied, or set back to older versions

@@ -68,6 +68,7 @@ _REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most
     help="Stop if the sync would remove more than N files. A first sync removes up to N without asking.",
 )
 @click.option("--yes", is_flag=True, help="Confirm every question of this run. Not for scheduled runs.")
+@click.option("--merge", is_flag=True, help="With --both: let a first sync merge FOLDER with other files in KEY.")
 @click.option(
     "--delete-returned", is_flag=True, help="With --both: delete the local files that a first sync holds back."
 )
@@ -90,6 +91,7 @@ def sync(
     checksum: bool,
     max_delete: int | None,
     yes: bool,
+    merge: bool,
     delete_returned: bool,
     links: str,
     outside_links: bool,
@@ -117,7 +119,8 @@ def sync(
     instead of asking. Use --yes only for a single run that you have checked: it confirms everything, even a missing
     disk.
 
-    The first run with --both holds back local files that were deleted or renamed in KEY, as after a restore from a
+    The first run with --both asks before it merges FOLDER with other files in KEY, and changes nothing until you agree
+    or add --merge. It also holds back local files that were deleted or renamed in KEY, as after a restore from a
     backup, and asks about them. --yes uploads them again, and --delete-returned deletes them in FOLDER.
 
     Excluded files and their keys are neither copied nor removed on either side. A .dfsignore file also excludes files
@@ -129,6 +132,8 @@ def sync(
         raise click.UsageError("--down and --both cannot be combined")
     if delete_returned and not both:
         raise click.UsageError("--delete-returned needs --both")
+    if merge and not both:
+        raise click.UsageError("--merge needs --both")
     if watch + dry_run + queue > 1:
         raise click.UsageError("--watch, --dry-run and --queue cannot be combined")
     refuse_remote_directory(add=() if both else ("--down",))
@@ -138,7 +143,9 @@ def sync(
     )
     confirmed = (sys.maxsize if max_delete is None else max_delete) if yes else 0
     options = SyncOptions(policy, excluded, dry_run, confirmed, max_delete, node_arguments=where.arguments())
-    options = options._replace(returned="delete" if delete_returned else "upload" if yes else "ask")
+    options = options._replace(
+        returned="delete" if delete_returned else "upload" if yes else "ask", merges=merge or yes
+    )
     report = SyncReport(key.rstrip("/"), options, as_json=as_json, watch=watch)
     path = str(folder.absolute())
     use_one_heap()  # or each thread would keep the memory of its largest batch

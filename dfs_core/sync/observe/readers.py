@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from dfs_core.client.api.administration import all_readable
-from dfs_core.client.api.client import Client
+from dfs_core.client.api.client import Client, own_author
 from dfs_core.client.api.version_notes import CONFIRMED_DELETIONS, find_given_up
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
 from dfs_core.client.connections.paged_history import history_rows
@@ -59,6 +59,9 @@ class BaseReader(Protocol):
     def pending_uploads(self, key: str) -> dict[str, SyncBaseEntry]: ...
     def guard_records(self) -> dict[str, GuardRecord]: ...
     def returned_keys(self) -> set[str]: ...
+    def has_shared_files(self) -> bool: ...
+    def newest_version(self) -> int: ...
+    def copied_keys(self, keys: Collection[str]) -> set[str]: ...
     def has_more_visible_files(self, folder: str, count: int) -> bool: ...
     def is_first_sync(self) -> bool: ...
     def is_new_to_two_way_sync(self) -> bool: ...
@@ -125,6 +128,10 @@ class ClusterReader:
         """Return whether a key that begins with `prefix` was removed or renamed."""
         page = await self._client.page_keys(prefix, limit=1, removed=True, folders=True)
         return bool(page.entries)
+
+    async def own_author(self) -> str:
+        """Return the `KeyEntry.stored_by` of the versions that this sync stores."""
+        return await own_author(self._client)
 
     async def uses_deltas(self) -> bool:
         return await self._client.uses_deltas()

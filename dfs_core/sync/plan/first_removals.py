@@ -5,6 +5,8 @@ may belong to somebody else, and one that `put -r` or `get -r` has copied was ne
 the first one until these removals are answered, or are no longer needed. `--max-delete` is such an answer, so that a
 script in a new container needs no `--yes`, unless the source has no files (`guard_rules`).
 
+While the question waits, the guard also holds the uploads that replace other authors' files (`foreign_files`).
+
 A two-way sync and a synced folder remove only files that an earlier sync has seen on both sides, so they need no rule.
 """
 

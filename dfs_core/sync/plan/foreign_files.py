@@ -34,6 +34,15 @@ class ForeignSteps:
         # An empty folder is not worth a question, but a device may be about to upload to it.
         self.kept_folders = {step.pair.key for step in removals if step.is_folder and asks}
 
+    async def replacements_of_other_authors(self, seen: Observation) -> list[Step]:
+        """Return the uploads that replace a version which another machine or an access key has stored.
+
+        Without a sync base, this machine's own earlier uploads look foreign too. The backup of its edits goes on.
+        """
+        uploads = [step for step in self.all if step.pair.key in self.replaced_files]
+        own = await seen.cluster.own_author() if uploads else ""
+        return [step for step in uploads if step.pair.entry and step.pair.entry.stored_by != own]
+
 
 def _changes_unknown_version(step: Step) -> bool:
     entry, base = step.pair.entry, step.base

@@ -154,12 +154,14 @@ class _Guard:
         affected += (step for step in basic_steps(self._steps) if step.pair.key in self._first.files)
         if Loss.SET_BACK in losses.values():
             affected += basic_steps(await self._returned())
-        # A first sync cannot tell its edits from foreign files. It stores them, unless another rule finds an accident.
-        holds_foreign = bool(deleted) or losses.keys() != self._first.files.keys()
-        verdict.held = self._held_keys([*affected, *self._foreign.all] if holds_foreign else affected)
+        if deleted or losses.keys() != self._first.files.keys():
+            foreign = self._foreign.all
+        else:  # only the rule for a first sync has found something
+            foreign = await self._foreign.replacements_of_other_authors(self._seen)
+        verdict.held = self._held_keys([*affected, *foreign])
         if verdict.held:
             if losses == self._first.files and not self._is_emptied:  # `--max-delete` answers for all of them
-                waiting_uploads = self._foreign.replaced_files if holds_foreign else ()
+                waiting_uploads = self._foreign.replaced_files & verdict.held
                 judgement.question = first_sync_question(self._seen, sorted(losses), waiting_uploads)
             else:
                 judgement.question = await question_about(

@@ -27,6 +27,7 @@ from dfs_core.sync.plan.guard import Verdict, hold_formerly_excluded, judge
 from dfs_core.sync.plan.ignore_file_changes import hold_exposed, protect_rules
 from dfs_core.sync.plan.leftover_folders import hold_leftover_folders
 from dfs_core.sync.plan.losses import SpoiledFiles
+from dfs_core.sync.plan.merges import MergeGuard
 from dfs_core.sync.plan.missing_disks import MissingDisks
 from dfs_core.sync.plan.moved_exclusions import hold_moved_exclusions
 from dfs_core.sync.plan.private_files import with_inherited_acls
@@ -46,20 +47,26 @@ class Planner:
     def __init__(self) -> None:
         self._spoiled_files = SpoiledFiles()
         self._returned_files = ReturnedFiles()
+        self._merges = MergeGuard()
 
     async def plan(
         self, observation: Observation, draft: list[Step], unsettled: Collection[str], without_symlinks: Container[str]
     ) -> Plan:
-        """Return the plan for the steps in `draft`. If the folder's own disk is missing, all its steps are held.
+        """Return the plan for the steps in `draft`. A merge or a missing disk of the folder holds all steps.
 
         `unsettled` has the keys of the ignore files that a program is still saving. `without_symlinks` has the keys
         whose disk does not support symlinks.
         """
+        merge = await self._merges.question(observation, draft)
+        if merge is not None and not observation.options.dry_run:
+            return _blocked_plan(Plan(draft), merge)
         plan = await self._plan(observation, draft, unsettled, without_symlinks)
         # To save memory, the draft lacks most new and kept files (see `batches`). A question must count them too.
         if plan.is_suspect and observation.has_packed_steps:
             full_draft = await asyncio.to_thread(with_all_files, observation, draft)
             plan = await self._plan(observation, full_draft, unsettled, without_symlinks)
+        if merge is not None:  # a dry run shows what the merge would do, and the question that would follow
+            plan.notices.insert(0, (merge.path, str(merge) if observation.options.suggests_options else merge.problem))
         return plan
 
     async def _plan(
@@ -71,7 +78,7 @@ class Planner:
             _hold_for_stale_listing(plan)
         await withhold_links(observation, plan, without_symlinks)
         if question := await asyncio.to_thread(MissingDisks(observation).hold, plan):
-            return _plan_without_own_disk(plan, question)
+            return _blocked_plan(plan, question)
         hold_formerly_excluded(observation, plan)
         plan = await self._refine_and_guard(observation, plan, unsettled)
         await _prepare_steps(observation, plan)
@@ -103,10 +110,10 @@ def _hold_for_stale_listing(plan: Plan) -> None:
     plan.steps = holding(plan.steps, unsafe, HoldReason.STALE_LISTING)
 
 
-def _plan_without_own_disk(plan: Plan, question: Unconfirmed) -> Plan:
+def _blocked_plan(plan: Plan, question: Unconfirmed) -> Plan:
     """Return a plan in which every step waits for the answer to `question`."""
     steps = [step.held(HoldReason.CONFIRMATION) for step in plan.steps]
-    return Plan(steps, Judgement(question), plan.problems, plan.notices, lacks_own_disk=True, is_suspect=True)
+    return Plan(steps, Judgement(question), plan.problems, plan.notices, is_blocked=True, is_suspect=True)
 
 
 async def _refine(

@@ -174,6 +174,30 @@ def _spoiled_question(seen: Observation, by_loss: Mapping[Loss, list[str]], rema
     return question
 
 
+def merge_question(seen: Observation, count: int) -> Unconfirmed:
+    """Build the question about a first sync that would merge `count` local files with others. Does blocking I/O."""
+    root = seen.root.key
+    fact = (
+        f"is synced for the first time, and {root}/ in the cluster has other files. Nothing was synced. In a merge,"
+        f" {merge_effect(seen)}"
+    )
+    advice = "If that folder is somebody else's, sync with one of your own. To merge them, run sync with --merge"
+    effect = f"merge {seen.real_folder} with {root}/"
+    text = Explanation(fact, advice, ". ")
+    question = Unconfirmed(str(seen.real_folder), text, count, effect, fact, keys_digest([f"{root}/"]))
+    question.merges = True
+    question.deletes = False
+    return question
+
+
+def merge_effect(seen: Observation) -> str:
+    """Return what follows from a merge. The text continues "In a merge,"."""
+    if seen.is_backup:
+        return "the local files are uploaded and replace stored ones that differ, on all machines that sync the folder"
+    deletions = ", and a file that is deleted on one machine is deleted on all" if seen.options.policy.removes else ""
+    return f"each side gets the other's files{deletions}"
+
+
 def returned_question(seen: Observation, keys: list[str]) -> Unconfirmed:
     """Build the question about the local files whose keys were deleted or renamed before the first sync."""
     verb, them = ("was", "it") if len(keys) == 1 else ("were", "them")

@@ -245,7 +245,7 @@ class Plan:
     directory_entries: dict[str, SyncBaseEntry] = field(default_factory=dict)  # for the sync base
     mounts: set[Path] = field(default_factory=set)  # for the sync base
     missing_disks: set[str] = field(default_factory=set)  # their key prefixes
-    lacks_own_disk: bool = False  # nothing may be carried out or recorded
+    is_blocked: bool = False  # nothing may be carried out or recorded until the question is answered
     is_suspect: bool = False  # a disk is missing, or the guard has found something
 
     @property

@@ -14,7 +14,7 @@ import msgspec
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.connections.connection import reconnecting
-from dfs_core.client.connections.read_scope import own_folders_only
+from dfs_core.client.connections.read_scope import confirmed_if, own_folders_only
 from dfs_core.client.exclusions.excludes import Excluded, Rules
 from dfs_core.client.filename_key_mapping import key_part
 from dfs_core.client.tree import has_files
@@ -26,8 +26,8 @@ from dfs_core.problems.advice import Explanation
 from dfs_core.sync.name_mapping import find_folder
 from dfs_core.sync.observe.mount_guard import check_outside_mounts
 from dfs_core.sync.service.config import NodeTarget, SyncedFolder, check_new, edit_folders, load_folders, now_ms
-from dfs_core.sync.service.merge import Merge, find_merge
 from dfs_core.sync.service.move import move, moved_to
+from dfs_core.sync.service.reporter import host_name
 from dfs_core.sync.service.state import read_state
 from dfs_core.sync.service.status_text import new_name
 from dfs_core.sync.state.sync_base import SyncBase
@@ -45,12 +45,20 @@ _FIRST_SYNC_NOTES = {
 }
 
 
+class Merge(NamedTuple):
+    """The question about a merge: its `reason`, its `effect`, and a key to suggest instead."""
+
+    reason: str
+    effect: str
+    other_key: str
+
+
 class CheckedFolder(NamedTuple):
     """A folder that passed the checks for being added to the list of synced folders.
 
     `warning` explains why adding it is probably a mistake, and `note` describes what the first sync will do. Both may
     be empty. `moved` is the synced folder whose files are now in this directory, if the warning is about that. The
-    user must confirm a `merge` and a warning before the folder is added.
+    user must confirm a warning before the folder is added. If a `merge` is not confirmed, the sync service asks.
     """
 
     folder: SyncedFolder
@@ -58,6 +66,9 @@ class CheckedFolder(NamedTuple):
     note: str = ""
     moved: SyncedFolder | None = None
     merge: Merge | None = None
+
+    def with_merge_confirmed(self) -> CheckedFolder:
+        return self._replace(folder=msgspec.structs.replace(self.folder, may_merge=True))
 
 
 def describe_move(moved: SyncedFolder, path: str) -> str:
@@ -94,12 +105,13 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
         return _changed(known, requested, cluster)
     await asyncio.to_thread(_check_not_renamed, folders, requested.path, config_dir)
     await asyncio.to_thread(check_new, folders, requested.path, key)
-    key, is_stored = await find_folder(client, key)
+    has_local_files = await asyncio.to_thread(has_files, path)
+    with confirmed_if(has_local_files and requested.direction != "down"):  # a new node may not know the folder yet
+        key, is_stored = await find_folder(client, key)
     found = msgspec.structs.replace(
         requested, id=secrets.token_hex(4), key=key, cluster=cluster, added_ms=now_ms(), path=str(path)
     )
     warning = note = ""
-    has_local_files = await asyncio.to_thread(has_files, path)
     if moved is not None:
         command = shell_line(("dfs-core", "folder", "move", moved.key, str(path)))
         warning = f"{describe_move(moved, str(path))}. To keep it in sync with {moved.key}/"
@@ -118,7 +130,28 @@ async def examine(client: Client, requested: SyncedFolder, config_dir: Path | No
             f"{path} contains the settings and caches of your programs, which change all the time. It is better to add"
             " folders inside it, such as Documents"
         )
-    return CheckedFolder(found, warning, note, moved, await find_merge(client, found))
+    checked = await with_first_comparison(client, found, is_stored=is_stored)
+    return checked._replace(warning=warning, note=note, moved=moved)
+
+
+async def with_first_comparison(client: Client, folder: SyncedFolder, *, is_stored: bool) -> CheckedFolder:
+    """Return the new `folder` with the question of its first sync about a merge, if it has one.
+
+    The result holds for the sync service too, so files that the user then puts into an empty directory cause no
+    question. But a folder that the cluster lacks may get somebody else's files before its first sync.
+    """
+    checked = CheckedFolder(folder)
+    if folder.may_merge or folder.direction == "down" or not await asyncio.to_thread(has_files, Path(folder.path)):
+        return checked.with_merge_confirmed()
+    if not is_stored:
+        return checked
+    from dfs_core.sync.service.first_comparison import compare_first  # `folder list` does not need the sync's modules
+
+    effect, is_conclusive = await compare_first(client, folder)
+    if not effect:
+        return checked.with_merge_confirmed() if is_conclusive else checked
+    reason = f"{folder.path} and {folder.key}/ in the cluster both have files"
+    return checked._replace(merge=Merge(reason, effect, f"{folder.key}-{key_part(host_name())}"))
 
 
 def _check_not_renamed(folders: list[SyncedFolder], path: str, config_dir: Path | None) -> None:
@@ -295,6 +328,6 @@ def new_synced_folder(path: Path, key: str, **options: object) -> SyncedFolder:
     if not key:
         raise InvalidInput(f"{absolute} has no name that could serve as the key: give the KEY argument as well")
     return msgspec.convert(
-        {"id": "", "path": absolute, "key": key, "links": "keep", **options},
+        {"id": "", "path": absolute, "key": key, "links": "keep", "may_merge": False, **options},
         SyncedFolder,
     )

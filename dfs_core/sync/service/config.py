@@ -90,6 +90,7 @@ class SyncedFolder(msgspec.Struct, frozen=True):
     outside_links: bool = False
     limit_rate: int | None = None  # bytes per second; 0 is no limit, and None one that the user has not named
     declined_rename: str = ""  # the `Question.rename_id` of a rename that the folder does not follow
+    may_merge: bool = True  # its first sync needs no question about a merge; `new_synced_folder` defaults to False
 
 
 def default_config_dir() -> Path:

@@ -49,6 +49,8 @@ RENAMED = PassResult(WAITING, "its folder in the cluster was renamed")
 
 
 def result_of_pass(questions: Collection[Question], failed: Collection[Problem]) -> PassResult:
+    if any(question.merges for question in questions):
+        return PassResult(WAITING, "a merge with other files needs confirmation")
     if questions and all(question.unmounted or not question.deletes for question in questions):
         return PassResult(WAITING, NO_DISK, may_be_brief=True)
     if questions:

@@ -42,7 +42,8 @@ class Question(msgspec.Struct, frozen=True):
     "remove" deletes nothing. `returned` is true if a new folder has files whose keys were deleted or renamed: "remove"
     uploads them, and "keep" deletes them here. `unmounted` is true if the cause is a disk that is not mounted.
     `renamed_to` is the new name if the folder was renamed in the cluster, and `rename_id` identifies that rename.
-    `wish` then describes `renamed_folder.follow`.
+    `wish` then describes `renamed_folder.follow`. `merges` is true if the folder's first sync would merge two sets of
+    files: "remove" allows that, and "keep" is no answer.
     """
 
     path: str
@@ -56,6 +57,7 @@ class Question(msgspec.Struct, frozen=True):
     unmounted: bool = False
     renamed_to: str = ""
     rename_id: str = ""
+    merges: bool = False
 
 
 class PendingFile(msgspec.Struct, frozen=True):
@@ -133,6 +135,8 @@ def with_answer(folder: SyncedFolder, act: str, questions: Sequence[Question]) -
     for question in questions:
         if question.rename_id and act != "run":
             folder = msgspec.structs.replace(folder, declined_rename=question.rename_id)
+        if question.merges and act == "remove":
+            folder = msgspec.structs.replace(folder, may_merge=True)
     return with_request(folder, act, question_digests(questions))
 
 

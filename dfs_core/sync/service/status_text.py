@@ -69,6 +69,8 @@ def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
             yield f"to {effect_of_staying(folder)}: 'dfs-core folder resume {argument} --undo'"
             if deletes_here(folder):
                 yield f"to stay, and delete the files here: 'dfs-core folder resume {argument} --delete'"
+        elif any(question.merges for question in state.questions):
+            yield f"to keep them apart: 'dfs-core folder remove {argument}', and add it with another KEY"
         elif any(question.returned for question in state.questions):
             yield f"to {DELETE_RETURNED}: 'dfs-core folder resume {argument} --undo'"
         elif not any(question.deletes for question in state.questions):

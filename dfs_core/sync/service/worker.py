@@ -22,7 +22,7 @@ import msgspec
 from dfs_core.client.api.client import Client
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.connections.read_confirmation import unconfirmed_error
-from dfs_core.client.exclusions.excludes import Excluded, is_ignore_file
+from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.sqlite_files import database_key
@@ -42,7 +42,6 @@ from dfs_core.errors import (
 )
 from dfs_core.problems import macos_privacy
 from dfs_core.problems.advice import Explanation
-from dfs_core.sync.comparison_policy import Direction, sync_policy
 from dfs_core.sync.delete_confirmation import DeleteConfirmation
 from dfs_core.sync.pending_changes import PendingChanges
 from dfs_core.sync.plan.steps import Step
@@ -50,6 +49,7 @@ from dfs_core.sync.service.config import FolderRequest, SyncedFolder, now_ms
 from dfs_core.sync.service.conflicts import is_side_file
 from dfs_core.sync.service.connections import Connections
 from dfs_core.sync.service.file_tally import FileTally
+from dfs_core.sync.service.folder_options import options_of
 from dfs_core.sync.service.leaving_files import LeavingFiles
 from dfs_core.sync.service.pass_results import (
     DIRECTORY_MISSING,
@@ -265,25 +265,20 @@ class FolderWorker:
         return request if request.at_ms > self.state.wish_ms else FolderRequest()
 
     def _options(self, request: FolderRequest | None = None) -> SyncOptions:
-        folder = self._folder
-        delete, direction, confirmed = folder.delete, Direction(folder.direction), 0
+        folder, confirmed = self._folder, 0
         is_about_returned = any(question.returned for question in self.state.questions)
         if request is not None and request.act == "keep" and not is_about_returned:
             # Each side gets the files that only the other one has.
-            delete, confirmed = False, 0 if request.about else sys.maxsize
-            direction = direction if direction is Direction.DOWN else Direction.BOTH
-        policy = sync_policy(
-            direction, delete=delete, keep_links=folder.links == "keep", outside_links=folder.outside_links
-        )._replace(shared_only=True)
-        return SyncOptions(
-            policy,
-            Excluded(folder.excludes, folder.exclude_caches, folder.includes),
+            direction = "down" if folder.direction == "down" else "both"
+            folder = msgspec.structs.replace(folder, delete=False, direction=direction)
+            confirmed = 0 if request.about else sys.maxsize
+        return options_of(folder)._replace(
             confirmed=confirmed,
             confirmation=self._confirmation
             if request is not None and request.act != "run"
             else DeleteConfirmation(),  # "run" confirms nothing
             brings_back=request is not None and request.act == "keep",
-            returned="ask",
+            merges=folder.may_merge or bool(self.state.files),  # it was synced before, even if its base is lost
         )
 
     # -- callbacks of the sync loop
@@ -299,7 +294,7 @@ class FolderWorker:
 
     async def run_ended(self, question: Unconfirmed | None, *, whole: bool) -> bool:
         assert self._sync is not None and self._loop is not None
-        comparison = self._sync.comparison  # None if a disk is missing
+        comparison = self._sync.comparison  # None if a question has blocked the whole folder
         questions = {one.path: _question(one) for one in (*self._unconfirmed, *filter(None, [question]))}
         if not whole:
             questions = {one.path: one for one in self.state.questions} | questions
@@ -454,6 +449,7 @@ def _question(error: Unconfirmed) -> Question:
         error.deletes,
         error.returned,
         error.unmounted,
+        merges=error.merges,
     )
 
 

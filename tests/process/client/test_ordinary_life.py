@@ -18,7 +18,7 @@ from tests.system.browser.chromium import Browser, chromium
 NODES = 1
 GUIDE = "home-backup.md"
 PROFILE = ".config/chromium"
-SYNC = "dfs-core sync ~ shared --both --delete --links keep --outside-links"
+SYNC = "dfs-core sync ~ shared --both --merge --delete --links keep --outside-links"
 STORE = "dfs-core store -r ~ --key stored --links keep"
 
 HABITS = r"""

@@ -86,7 +86,7 @@ class Household:
         return {"HOME": str(self.home), "PATH": path, "SSL_CERT_FILE": authority, "AWS_EC2_METADATA_DISABLED": "true"}
 
     def sync_linux(self):
-        self._cli.ok("sync", self.linux, self._folder, "--both", "--delete")
+        self._cli.ok("sync", self.linux, self._folder, "--both", "--merge", "--delete")
 
     def stored(self):
         return set(self.on_laptop("rclone lsf --recursive --files-only drive:docs").splitlines())

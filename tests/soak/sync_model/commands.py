@@ -28,6 +28,6 @@ async def run_command(client: Client, command: str, folder: Path, key: str, *, o
         policy = sync_policy(
             Direction(words[0]), delete="--delete" in words, keep_links=True, outside_links=outside_links
         )
-        options = SyncOptions(policy, confirmed=sys.maxsize if "--yes" in words else 0)
+        options = SyncOptions(policy, confirmed=sys.maxsize if "--yes" in words else 0, merges=True)
         await Synchroniser(client, folder, key, options, watcher).run()
     return watcher

@@ -32,7 +32,8 @@ async def store_r(client, folder, key):
 def sync(direction: Direction):
     async def run(client, folder, key):
         watcher = MagicMock()
-        await Synchroniser(client, folder, key, SyncOptions(sync_policy(direction, delete=True)), watcher).run()
+        options = SyncOptions(sync_policy(direction, delete=True), merges=True)
+        await Synchroniser(client, folder, key, options, watcher).run()
         return watcher
 
     return run

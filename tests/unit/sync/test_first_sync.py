@@ -4,7 +4,6 @@
 """
 
 import asyncio
-import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -17,14 +16,13 @@ from dfs_core.client.filename_key_mapping import folder_key
 from dfs_core.client.tree import SYNC_BASE_NAME
 from dfs_core.errors import Unconfirmed
 from dfs_core.sync.execute.executor import Executor
-from dfs_core.sync.service.add import examine, new_synced_folder
 from dfs_core.sync.sync import Synchroniser
 from dfs_core.sync.watch import sync_continuously
 from tests.soak.sync_model.commands import run_command
 from tests.unit.client.conftest import Watcher, fill, on_disk, write
 from tests.unit.client.units.git.test_git_states import shell
 
-from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sync_options, synchronise
+from .test_folder_sync import BOTH, DOWN, UP, in_store, put, sync_options, synchronise, synchronise_key
 
 FILES = [f"{name}/{number}" for name in ("Letters", "Music") for number in range(4)]
 QUESTION = "is synced for the first time"
@@ -102,6 +100,28 @@ async def test_a_first_backup_stores_its_files_and_removes_nothing_until_it_is_a
     assert await in_store(world) == on_disk(first)
     (first / "monday").unlink()
     assert (await synchronise(world, first, delete=True)).acts == ["remove monday"], "the first sync is over"
+
+
+@pytest.mark.parametrize("machine", ["operator", "limited", "node"])
+async def test_a_first_backup_replaces_only_its_own_authors_files_while_it_waits(world, folder, machine):
+    async def back_up(**options):
+        return await synchronise_key(new, folder, UP, world.key("k"), delete=True, **options)
+
+    old, new = await world.operator(f"old-{machine}"), world.client
+    if machine != "node":
+        new = await world.operator(machine, limited_to=[world.key("k")] if machine == "limited" else ())
+    fill(home := folder.with_name("old"), *FILES, ".ssh/key")
+    await synchronise_key(old, home, UP, world.key("k"))
+    await new.store(world.key("k/diary"), b"old")
+    shutil.copytree(home / "Letters", folder / "Letters")
+    write(folder / ".ssh/key", "fresh")
+    for night in (b"monday", b"tuesday"):
+        write(folder / "diary", night)
+        with pytest.raises(Unconfirmed, match=r"lacks 4 files .*upload of 1 file \(\.ssh/key\) waits.*--max-delete 4"):
+            await back_up()
+        assert await in_store(world) == on_disk(home) | {"diary": night}
+    await back_up(max_delete=4)
+    assert await in_store(world) == on_disk(folder)
 
 
 async def test_a_first_download_deletes_nothing_until_it_is_answered(world, first):
@@ -209,44 +229,3 @@ async def test_what_git_has_tidied_up_since_a_put_needs_no_answer(world, folder)
     shell(folder, "git gc -q")
     await synchronise(world, folder, delete=True)
     assert await in_store(world) == on_disk(folder)
-
-
-async def stored_beside_others(world, folder):
-    await put(world, "of somebody else", b"other")
-    await stored(world, folder)
-
-
-async def held_beside_others(world, folder):
-    await put(world, "of somebody else", b"other")
-    with contextlib.suppress(Unconfirmed):
-        await synchronise(world, folder, delete=True)
-
-
-async def synced_both_ways(world, folder):
-    await synchronise(world, folder, BOTH)
-
-
-MERGES = dict.fromkeys([*STATES, stored_beside_others, held_beside_others], True)
-MERGES |= dict.fromkeys([stored, retrieved, synced_both_ways], False)
-
-
-@pytest.mark.parametrize("state", MERGES)
-async def test_adding_a_folder_is_a_merge_unless_a_sync_base_connects_both_sides(world, folder, state):
-    fill(folder, *FILES)
-    await state(world, folder)
-    await put(world, "later", b"later")
-    checked = await examine(world.client, new_synced_folder(folder, world.key("k")))
-    assert bool(checked.merge) == MERGES[state]
-
-
-async def test_adding_a_folder_is_no_merge_if_a_side_is_empty_or_receives_nothing(world, folder):
-    async def merge(directory, **options):
-        return (await examine(world.client, new_synced_folder(directory, world.key("k"), **options))).merge
-
-    fill(folder, *FILES)
-    await put(world, folder_key("empty"), b"")
-    assert not await merge(folder)
-    await put(world, "stored", b"stored")
-    assert await merge(folder)
-    assert not await merge(folder.with_name("new"))
-    assert not await merge(folder, direction="up") and not await merge(folder, direction="down")

@@ -66,8 +66,8 @@ from tests.unit.client.conftest import Watcher, fill, on_disk, write
 UP, DOWN, BOTH = Direction.UP, Direction.DOWN, Direction.BOTH
 
 
-def sync_options(direction=UP, *, delete=False, checksum=False, **more):
-    return SyncOptions(sync_policy(direction, delete=delete, checksum=checksum), **more)
+def sync_options(direction=UP, *, delete=False, checksum=False, merges=True, **more):
+    return SyncOptions(sync_policy(direction, delete=delete, checksum=checksum), merges=merges, **more)
 
 
 async def synchronise(world, folder, direction=UP, **options):
@@ -859,7 +859,7 @@ async def while_another_computer_stores(client: Client, folder: Path, key: str, 
 
     policy = sync_policy(BOTH)._replace(conditional_writes=expects)
     with patch.object(executor, "delete_files", meanwhile):
-        await Synchroniser(client, folder, key, SyncOptions(policy), Watcher()).run()
+        await Synchroniser(client, folder, key, SyncOptions(policy, merges=True), Watcher()).run()
 
 
 async def of_a_file_that_was_never_stored(client: Client, folder: Path, key: str, *, looks: bool) -> None:

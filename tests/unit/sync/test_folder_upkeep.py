@@ -25,7 +25,7 @@ FILES = ("1", "2", "3", "4")
 
 async def sync(world, *folders, **options):
     for folder in folders:
-        chosen = SyncOptions(sync_policy(Direction.BOTH, delete=True), **options)
+        chosen = SyncOptions(sync_policy(Direction.BOTH, delete=True), merges=True, **options)
         one = Synchroniser(world.client, folder, world.key("k"), chosen, Watcher())
         await one.run()
     return one.watcher

@@ -44,16 +44,31 @@ async def test_a_folder_is_merged_only_by_that_answer(add, world, typed, keys):
     code, _ = await add(typed=typed.replace("@", world.key()))
     assert [folder.key for folder in load_folders()] == [key.replace("@", world.key()) for key in keys]
     assert code == (0 if keys else 2)
+    assert [folder.may_merge for folder in load_folders()] == [typed == "merge\n"] * len(keys)
 
 
-@pytest.mark.parametrize("purpose", ["keep them apart", "merge them"])
-async def test_without_a_terminal_folder_add_prints_both_commands_with_its_options(add, at, world, purpose):
-    code, shown = await add("--no-delete", "--exclude", "*.tmp", "--links", "follow")
+@pytest.mark.parametrize(("purpose", "way"), [("keep them apart", []), ("merge them", []), ("merge them", ["--up"])])
+async def test_without_a_terminal_folder_add_prints_both_commands_with_its_options(add, at, world, purpose, way):
+    code, shown = await add(*way, "--no-delete", "--exclude", "*.tmp", "--links", "follow")
     assert (code, load_folders()) == (2, [])
     assert (await at(*shlex.split(re.search(f"to {purpose}: dfs-core (.*)", shown)[1]))).code == 0
     (folder,) = load_folders()
     assert (folder.delete, folder.excludes, folder.links) == (False, ("*.tmp",), "follow")
-    assert (folder.key == world.key("Documents")) == (purpose == "merge them")
+    assert folder.direction == ("up" if way else "both")
+    assert (folder.key == world.key("Documents")) == folder.may_merge == (purpose == "merge them")
+
+
+@pytest.mark.parametrize(("option", "code", "stored"), [("--merge", 16, []), ("--yes", 0, ["k/returned"])])
+async def test_merge_answers_only_that_question_of_a_first_two_way_sync(at, world, tmp_path, option, code, stored):
+    fill(mine := tmp_path / "mine", "mine", "returned")
+    await world.put("k/theirs", "k/returned", data=b"returned")
+    await world.client.remove(world.key("k/returned"))
+    words = ("sync", str(mine), world.key("k"), "--both", "--delete")
+    asked = await at(*words, "--max-delete", "9", "--delete-returned")
+    assert (asked.code, await world.names(), len(on_disk(mine))) == (16, ["k/theirs"], 2)
+    assert "--merge" in asked.err and "--merge" in (await at(*words, "--dry-run")).err
+    assert (await at(*words, option)).code == code
+    assert await world.names() == ["k/mine", *stored, "k/theirs"]
 
 
 @pytest.mark.parametrize(("purpose", "left"), [("download what is missing", 4), ("remove 2 files", 2)])

@@ -27,7 +27,8 @@ def sync(world, folder):
     async def sync(*names, path=folder, accept=None, undo=False, dry_run=False):
         policy = sync_policy(BOTH, delete=not undo, keep_links=True)
         confirmation = DeleteConfirmation([accept.about] if accept else ())
-        options, watcher = SyncOptions(policy, dry_run=dry_run, confirmation=confirmation, brings_back=undo), Watcher()
+        options = SyncOptions(policy, dry_run=dry_run, confirmation=confirmation, brings_back=undo, merges=True)
+        watcher = Watcher()
         await Synchroniser(world.client, path, world.key("k"), options, watcher).run(
             [world.key(f"k/{one}") for one in names]
         )

@@ -70,7 +70,7 @@ async def test_only_kept_contents_wait_and_new_files_cost_no_requests(world, lap
 
 @pytest.mark.parametrize("answer", ["--yes", "--delete-returned"])
 async def test_the_command_asks_once(world, laptop, answer):
-    command = "sync", str(laptop), world.key("k"), "--both", "--delete"
+    command = "sync", str(laptop), world.key("k"), "--both", "--delete", "--merge"
     code, output = await world.run(*command)
     assert (code, answer in output) == (16, True)
     assert (await world.run(*command, answer))[0] == 0

@@ -177,7 +177,7 @@ async def test_a_large_file_counts_once_and_stays_pending_after_an_error(machine
 async def test_the_command_has_the_direction_of_its_transfers(world, folder, up, down, direction):
     await add_files(world, folder, up, down)
     async with transfers_view(world) as rows:
-        code, output = await world.run("sync", "--both", str(folder), world.key("k"))
+        code, output = await world.run("sync", "--both", "--merge", str(folder), world.key("k"))
         assert code == 0, output
         (row,) = await advance_until(rows, lambda rows: rows and rows[0].ended)
     assert (row.direction, row.files, row.size_bytes) == (

@@ -103,7 +103,7 @@ async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(mach
     await world.put("k/a", "k/b", "k/c", "k/theirs")
 
     async def add_again() -> None:
-        wanted = new_synced_folder(folder, world.key("k"), direction=direction, reach=reach)
+        wanted = new_synced_folder(folder, world.key("k"), direction=direction, reach=reach, may_merge=True)
         add((await examine(world.client, wanted, machine.place)).folder, machine.place)
 
     await add_again()

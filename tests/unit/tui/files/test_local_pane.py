@@ -119,7 +119,10 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
         await drive.sees("The sync will store 2 files")
         await drive.press("tab", "tab")
         await drive.sees("The sync will store 2 files, retrieve 1 file")
-        await drive.press("enter")
+        await drive.press("y")
+        await drive.sees("Merge these folders?")
+        assert await world.names() == ["theirs"] and not (here / "theirs").exists()
+        await drive.press("tab", "y")
         await drive.until(lambda: (here / "theirs").exists())
         await told(drive, "stored 2 files, retrieved 1 file")
         assert await world.names() == ["mine", "ours", "theirs"]
@@ -162,8 +165,10 @@ async def test_a_first_two_way_sync_asks_about_a_deleted_file(world, here, tabs,
     await world.client.remove(world.key("passport"))
     async with beside(world) as drive:
         await drive.press("ctrl+s", "tab", "tab")
-        await drive.sees("deleted or renamed")
+        await drive.sees("The sync will store 1 file, retrieve 1 file")
         await drive.press("y")
+        await drive.sees("Merge these folders?")
+        await drive.press("tab", "y")
         await drive.sees("Upload these files again?")
         await drive.press(*["tab"] * tabs, "y")
         await told(drive, "stored 1 file" if "passport" in left else "deleted 1 file")

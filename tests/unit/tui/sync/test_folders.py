@@ -254,6 +254,7 @@ async def test_a_folder_is_merged_with_other_files_only_by_an_answer(own_world, 
         await drive.until(load_folders)
     key = "letters" if answer == "merge" else f"letters-{host_name()}2"
     assert [(one.path, one.key, one.excludes) for one in load_folders()] == [(str(home / "letters"), key, ("x",))]
+    assert load_folders()[0].may_merge == (answer == "merge")
 
 
 async def test_the_files_of_a_folder_that_only_downloads_are_restored_in_files(own_world):
@@ -282,6 +283,8 @@ async def test_a_folder_is_mixed_with_files_of_the_new_cluster_only_after_a_ques
     with edit_folders() as folders:
         folders += [SyncedFolder(name, str(home / name), name, cluster="f" * 32) for name in ("free", "taken")]
     await own_world.client.store("taken/a", b"theirs")
+    (home / "taken").mkdir()
+    (home / "taken/a").write_text("mine")
     cluster = (await own_world.client.status()).cluster
     async with dashboard_of(own_world) as drive:
         drive.app.clusters.locations[""] = str(own_world.control)
@@ -296,7 +299,7 @@ async def test_a_folder_is_mixed_with_files_of_the_new_cluster_only_after_a_ques
         await drive.sees("with this cluster?")
         await drive.press("y")
         await drive.until(lambda: load_folders()[1].cluster == cluster)
-    assert load_folders()[1].reach == NodeTarget(control=str(own_world.control))
+    assert load_folders()[1].reach == NodeTarget(control=str(own_world.control)) and load_folders()[1].may_merge
 
 
 async def test_a_waiting_folder_is_this_users_unless_another_machine_reports_it(drive):

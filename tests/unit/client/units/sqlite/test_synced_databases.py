@@ -96,7 +96,7 @@ def sync(world):
 
     async def sync(*folders, direction=Direction.BOTH, on_plan=lambda steps: None, only=(), **options):
         for folder in folders:
-            chosen = SyncOptions(sync_policy(direction, delete=True), **options)
+            chosen = SyncOptions(sync_policy(direction, delete=True), merges=True, **options)
             one = Synchroniser(world.client, folder, world.key("k"), chosen, Watcher())
             one.on_plan = on_plan
             await one.run([world.key(f"k/{name}") for name in only])
