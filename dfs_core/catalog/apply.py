@@ -43,6 +43,7 @@ from dfs_core.catalog import (
     apply_quotas,
     apply_rollback,
     apply_shared_address,
+    apply_sync_checkpoints,
     content_token_index,
     folder_target_copies,
     head_migration,
@@ -77,6 +78,7 @@ from dfs_core.disk.io_error_classification import translate_os_errors
 from dfs_core.encoding.commands import (
     Abandon,
     Admit,
+    AdvanceCheckpoints,
     AnyCommand,
     BeginGeneration,
     BeginMove,
@@ -201,6 +203,7 @@ _HANDLERS: dict[type[Any], Callable[[ApplyContext, Any], Outcome]] = {
     TrackLink: apply_links.track_link,
     PauseLink: apply_links.pause_link,
     SetSharedAddress: apply_shared_address.set_shared_address,
+    AdvanceCheckpoints: apply_sync_checkpoints.advance_checkpoints,
 }
 
 
@@ -560,6 +563,8 @@ class Applier:
         if isinstance(command, Commit) and not outcome.reason:
             # A commit usually has the id of its version. `Outcomes.find` then derives the outcome from that version.
             return command.id != command.version_id
+        if isinstance(command, AdvanceCheckpoints):  # it is frequent, and repeating it does no harm
+            return False
         # If chunks may have been garbage-collected, the uploader checks them and retries with the same id. A stored
         # refusal would make that retry fail.
         will_be_retried = isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS

@@ -2,6 +2,7 @@
 
 Such a version is lost just like one that was stored after the snapshot, and is recorded in the same way. It must not
 stay in its file's history: a synced folder that still has the content would take the earlier version for a newer one.
+Clients learn of only some of these versions, so the checkpoints of their syncs are lowered below the others.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from dfs_core.catalog.apply_context import ApplyContext, Outcomes
 from dfs_core.catalog.apply_files import commit, end_version_of_key
+from dfs_core.catalog.apply_sync_checkpoints import lower_checkpoints
 from dfs_core.catalog.schema import DROPPED_BEFORE, LOST_BEFORE, VERSION, References, Rows, open_catalog_for_writing
 from dfs_core.db.connection import SqliteConnection, transaction, translate_errors
 from dfs_core.encoding.commands import Commit
@@ -46,8 +48,11 @@ def drop_missing_versions(
                     version = context.rows.get(VERSION, key, number)
                     assert version is not None, "internal error: a missing version is not in the catalog"
                     end_version_of_key(context, version)
+        ranges = _ranges(number for _, number in missing)
         with _changing(connection) as context:
-            for at, (first, last) in enumerate([] if is_chosen else _ranges(number for _, number in missing)):
+            if unreported := ranges[0 if is_chosen else LOST_RANGES_MAX :]:  # they would look purged
+                lower_checkpoints(context.rows, unreported[0][0] - 1)
+            for at, (first, last) in enumerate([] if is_chosen else ranges):
                 context.rows.set_counter(f"{LOST_BEFORE if at < LOST_RANGES_MAX else DROPPED_BEFORE}{last + 1}", first)
 
 

@@ -36,6 +36,7 @@ from dfs_core.model.copies.layout import (
     LEVEL_RECEIPTS,
     LEVEL_S3,
     LEVEL_SHARED_ADDRESS,
+    LEVEL_SYNC_CHECKPOINTS,
 )
 from dfs_core.model.ids import FOLDER_PART, UPLOADS, partition_of
 from dfs_core.model.space.quotas import Quota
@@ -220,6 +221,13 @@ CLUSTER_LOCK = _table("cluster_lock", 1, "one INTEGER, state TEXT, epoch INTEGER
 # The names for the ids in `version.stored_by`.
 AUTHOR = _table("author", 1, "id BLOB, name TEXT")
 
+SYNC_CHECKPOINT = _table(
+    "sync_checkpoint",
+    1,
+    "base BLOB, version INTEGER, member BLOB, created_ms INTEGER, is_lasting INTEGER, log_index INTEGER",
+    indexes=("CREATE INDEX sync_checkpoint_by_use ON sync_checkpoint (member, is_lasting, log_index)",),
+)
+
 GIVEN_SECRET = _table("given_secret", 1, "access_key_id TEXT, sealed BLOB")
 
 # One row for each vault that has issued a receipt. Removing the vault deletes its row.
@@ -269,6 +277,7 @@ ADDED_TABLES = {
     LEVEL_SHARED_ADDRESS: (SHARED_ADDRESS,),
     LEVEL_CLUSTER_LOCK: (CLUSTER_LOCK,),
     LEVEL_AUTHORS: (AUTHOR,),
+    LEVEL_SYNC_CHECKPOINTS: (SYNC_CHECKPOINT,),
 }
 
 EVERY_TABLE = (*TABLES, *(table for tables in ADDED_TABLES.values() for table in tables))

@@ -509,6 +509,23 @@ class SetSharedAddress(Command, frozen=True, tag="set_shared_address"):
     expects: int
 
 
+class CheckpointAdvance(msgspec.Struct, frozen=True):
+    """The new checkpoint of the sync base with the id `base`.
+
+    `member` is the id of the operator, or of the node on whose machine the sync runs. It is empty if that is not known.
+    """
+
+    base: bytes
+    version: int
+    member: bytes
+
+
+class AdvanceCheckpoints(Command, frozen=True, tag="advance_checkpoints"):
+    """Raise the checkpoints of these sync bases, but not above the last version number. Needs feature level 18."""
+
+    checkpoints: list[CheckpointAdvance]
+
+
 class Recount(Command, frozen=True, tag="recount"):
     """Update the target number of copies of the next batch of chunks, after a folder's setting has changed.
 
@@ -606,6 +623,7 @@ AnyCommand = (
     | TrackLink
     | PauseLink
     | SetSharedAddress
+    | AdvanceCheckpoints
     | Recount
     | SkipNumbers
     | ReviseMembers

@@ -1,4 +1,4 @@
-"""The request with which a sync finds out whether its node was rolled back (see `sync_checkpoint`)."""
+"""The request with which a sync finds out whether the cluster was rolled back (see `sync_checkpoint`)."""
 
 from __future__ import annotations
 
@@ -14,12 +14,14 @@ class SyncCheckpointFound(Message, frozen=True, tag="sync_checkpoint_found"):
 
 
 class GetSyncCheckpoint(ClientRequest, frozen=True, tag="get_sync_checkpoint"):
-    """A request for the checkpoint that this node keeps for the sync base with the random id `base`.
+    """A request for the checkpoint of the sync base with the random id `base`.
 
-    With `advance`, the node first sets the checkpoint to the cluster's last version number.
+    With `advance`, the node first sets the checkpoint to the cluster's last version number. It waits briefly for
+    the commit. With `defer`, it does not wait, and may commit some seconds later.
     """
 
     base: bytes
     advance: bool = False
+    defer: bool = False
     reply = SyncCheckpointFound
     right = "read"

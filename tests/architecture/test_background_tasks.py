@@ -29,7 +29,9 @@ DECISIONS = {
     """,
     "a failure only costs another read of a file": "Md5Service:run",
     "the worker gc repeats its work": "GcService:run",
-    "no_leader, lagging": "Consensus:_drive EntryForwarder:run lost_member_lists:replace_lost_member_lists",
+    "no_leader, lagging": """
+        Consensus:_drive EntryForwarder:run SyncCheckpointsApi:run lost_member_lists:replace_lost_member_lists
+    """,
     "unreachable, link_broken": "Acceptor:_accept Heartbeat:run Introducer:run Mesh:_dial_loop",
     "storage_failed": "StorageMonitor:_examine_when_due StorageMonitor:_tick StorageMonitor:run",
     "disk_lost": "NodeDisks:run",

@@ -1,13 +1,15 @@
 """The current version carries on with the locked cluster and the laptops that 0.18.0 left (`make_office.py`)."""
 
 import json
+import sqlite3
 import tarfile
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
 from dfs_core.client import SyncClient
 from dfs_core.reader import read_dfs
+from dfs_core.transport.control_socket import find_control_socket
 from tests.support.waiting import eventually_sync
 from tests.unit.reader.stored_cluster import files_in
 
@@ -85,3 +87,23 @@ def test_the_sync_continues_and_follows_a_purge(office, name):
         stored = {key.removeprefix(f"{folder}/"): data for key, data in stored_files(client).items() if folder in key}
     assert files_in(directory) == stored
     assert stored.keys() - {"scan"} == {"edited", "kept"} and stored["edited"] == b"another text"
+
+
+def base_id(home):
+    (path,) = home.rglob("agreed.sqlite")
+    with closing(sqlite3.connect(path)) as database:
+        return database.execute("SELECT id FROM identity").fetchone()[0]
+
+
+def test_a_purge_is_followed_through_another_node_after_a_sync_without_changes(office):
+    """The release has left the checkpoints only in the state of the desk. The new level waits for the vault."""
+    with powered_on(office) as client, started(office, "vault"):
+        for name in SYNCED:
+            assert sync(office, name).returncode == 0
+        with SyncClient.connect(find_control_socket(office / "attic")) as attic:
+            eventually_sync(lambda: all(attic.sync_checkpoint(base_id(office / name)) for name in SYNCED))
+        client.remove([f"{folder}/purged" for folder in SYNCED.values()], purge=True)
+        for name, folder in SYNCED.items():
+            done = sync(office, name, "attic")
+            assert done.returncode == 0, done.stderr
+            assert not (office / name / folder / "purged").exists()

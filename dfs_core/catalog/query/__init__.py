@@ -28,6 +28,7 @@ from dfs_core.catalog.query.listings import ListingQueries, RecordedMove
 from dfs_core.catalog.query.locks import LockQueries
 from dfs_core.catalog.query.newest import NewestQueries
 from dfs_core.catalog.query.recovery import GenerationRecord, KeptSnapshot, RecoveryQueries, SecretEpochRecord
+from dfs_core.catalog.query.sync_checkpoints import SyncCheckpointQueries
 from dfs_core.catalog.query.totals import INDEXED_ROWS_MIN, Counts, TotalQueries
 
 __all__ = [
@@ -64,6 +65,7 @@ class CatalogReader(
     LockQueries,
     NewestQueries,
     RecoveryQueries,
+    SyncCheckpointQueries,
     TotalQueries,
 ):
     """Read-only access to a node's catalog. Several readers may be open at a time; each must be closed.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import (
+    AdvanceCheckpoints,
     Condemn,
     DropSnapshot,
     Forget,
@@ -20,8 +21,20 @@ from dfs_core.encoding.commands import (
 from dfs_core.limits import MIB
 from dfs_core.model.consensus.raft_types import COMMAND, LogEntry
 
-# A restored cluster does not miss these. Several of them follow every snapshot.
-_BOOKKEEPING = (Tick, Settle, Refer, Condemn, Forget, KeepSnapshot, DropSnapshot, RecordReceipt, RaiseLevel)
+# A restored cluster does not miss these. Several of them follow every snapshot. A checkpoint matters only once
+# one of its versions is deleted, which is a change.
+_BOOKKEEPING = (
+    Tick,
+    Settle,
+    Refer,
+    Condemn,
+    Forget,
+    KeepSnapshot,
+    DropSnapshot,
+    RecordReceipt,
+    RaiseLevel,
+    AdvanceCheckpoints,
+)
 
 
 class LogChanges:

@@ -21,7 +21,6 @@ from dfs_core.server.api.s3 import S3Api
 from dfs_core.server.api.settings import SettingsApi
 from dfs_core.server.api.shared_links import LinksApi
 from dfs_core.server.api.status import StatusApi
-from dfs_core.server.api.sync_checkpoints import SyncCheckpointsApi
 from dfs_core.server.api.target_copies import FolderCopiesApi
 from dfs_core.server.cluster_lock.locking import ClusterLocking
 from dfs_core.server.cluster_lock.sheet_proof import SheetProof
@@ -132,7 +131,7 @@ def _file_handlers(parts: NodeParts, full: FullParts) -> list[object]:
         folder_moves,
         full.md5s,
         QuotasApi(context, writer, full.quota_check, full.refused_uploads),
-        SyncCheckpointsApi(context.catalog, parts.local.state),
+        full.sync_checkpoints,
         BasesApi(lookup, reader, parts.network.transfers.places),
         FilesApi(
             context,

@@ -18,12 +18,12 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.sync.change_detection import UNKNOWN_NS
 from dfs_core.sync.observe.directory_modes import created_directories
 from dfs_core.sync.observe.observation import Observation
-from dfs_core.sync.plan.steps import DOWNLOADS, Plan, Step, SyncAction, basic_steps
+from dfs_core.sync.plan.steps import DOWNLOADS, HoldReason, Plan, Step, SyncAction, basic_steps
 from dfs_core.sync.record.base_entries import downloaded_entry, read_entry
 from dfs_core.sync.record.begun_restores import begun_restore
 from dfs_core.sync.record.enclosing_backups import tell_enclosing_backups
 from dfs_core.sync.record.excluded_records import record_excluded
-from dfs_core.sync.record.sync_checkpoint import advance_checkpoint
+from dfs_core.sync.record.sync_checkpoint import advance_if_behind
 from dfs_core.sync.state.sync_base import SyncBase
 from dfs_core.sync.state.sync_base_rows import BegunChange, ChangeKind, SyncBaseEntry
 from dfs_core.sync.tree_diff import is_at_or_below
@@ -52,6 +52,7 @@ class Recorder:
         self._begun_directories: set[str] = set()  # the keys of their folder entries
         self._progress: dict[str, SyncBaseEntry | None] = {}  # unsaved changes in the cluster; None for a removed key
         self._has_progress = asyncio.Event()
+        self._has_news = False  # the checkpoint must cover a change that the entries of the sync base do not show
         self._path_prefix = str(seen.folder / "x")[:-1]
 
     # -- records that must precede an action
@@ -240,6 +241,7 @@ class Recorder:
         """Have the result for `key` saved soon: its entry, or else that it is forgotten. The cluster has changed it."""
         if self._seen.is_two_way and not self._may_be_wrong_disk:
             self._progress[key] = self._synced.get(key)
+            self._has_news = True
             self._has_progress.set()
 
     @contextlib.asynccontextmanager
@@ -267,7 +269,7 @@ class Recorder:
                     await asyncio.wait_for(self.advance_checkpoint(client), _LAST_REQUEST_S)
             raise
         if client is not None:
-            await self.advance_checkpoint(client)
+            await self.advance_checkpoint(client, defer=self._plan is None)  # a batch has none, and its pass goes on
 
     async def _save_progress(self, client: Client | None) -> None:
         while await self._has_progress.wait():
@@ -275,20 +277,25 @@ class Recorder:
             self._has_progress.clear()
             results, self._progress = self._progress, {}
             if client is not None:
-                await self.advance_checkpoint(client)
+                await self.advance_checkpoint(client, defer=True)
             entries = {key: row for key, row in results.items() if row is not None}
             await finish_future(asyncio.to_thread(self._sync_base.write, entries, results.keys() - entries.keys()))
 
     async def cover_downloads(self, client: Client) -> None:
         """Advance the checkpoint before a plan's downloads, or their purge would look like a loss after a kill."""
         assert self._plan is not None
-        if self._seen.new_files.stored or any(step.intended in _WRITES for step in self._plan.steps):
-            await self.advance_checkpoint(client)
+        checkpoint = self._seen.checkpoint.number
+        # A withheld symlink gets no entry, so only the checkpoint says that this machine has seen it.
+        steps = (
+            one for one in self._plan.steps if one.intended in _WRITES or one.is_held_for(HoldReason.WITHHELD_LINK)
+        )
+        if self._seen.new_files.stored or any(one.pair.entry and one.pair.entry.version > checkpoint for one in steps):
+            self._has_news = True
+            await self.advance_checkpoint(client, defer=True)
 
-    async def advance_checkpoint(self, client: Client) -> None:
-        """Tell the node that the cluster has had all versions that are saved, if that is certain."""
-        if self._seen.checkpoint.is_verified:
-            await advance_checkpoint(client, await asyncio.to_thread(self._sync_base.base_id))
+    async def advance_checkpoint(self, client: Client, *, defer: bool = False) -> None:
+        """Record that the cluster has had all versions that are saved. With `defer`, nothing waits for the commit."""
+        await advance_if_behind(client, self._sync_base, self._seen.checkpoint, has_news=self._has_news, defer=defer)
 
     def save(self) -> None:
         """Write the results to the sync base, the record that the next sync starts from.
@@ -312,6 +319,7 @@ class Recorder:
             kept = seen.excluded | kept
             # A file that was deleted elsewhere must still be deleted on an unmounted disk later.
             obsolete = [key for key in seen.obsolete_keys if not is_at_or_below(key, plan.missing_disks)]
+        self._has_news |= bool(obsolete or self.forgotten)
         if self._may_be_wrong_disk:
             sync_base.write(kept, [*self.forgotten, *self._synced])
             if seen.is_backup:

@@ -1,12 +1,11 @@
 """Tell a file that the cluster lost in an unnoticed rollback from one that a user has purged, or that has expired.
 
 A node cannot notice that its whole disk was restored from an image, and then assigns version numbers a second time. So
-after a sync, the node saves the cluster's last version number as the *checkpoint* of the sync base. A rollback takes
+after a sync, the catalog records its last version number as the *checkpoint* of the sync base. A rollback takes
 that checkpoint back too. The cluster has therefore had every version of the sync base up to the checkpoint. A later one
 is looked up, and counts as lost if the cluster does not have it now. Its file is then new to the sync, and is kept.
 
-Without a checkpoint, as on another node, all versions are looked up. That can bring back a file whose history is gone,
-but never loses one.
+Without a checkpoint, all versions are looked up. That can bring back a file whose history is gone, but never loses one.
 """
 
 from __future__ import annotations
@@ -66,11 +65,22 @@ async def read_checkpoint(client: Client, sync_base: SyncBase) -> int | None:
     return None
 
 
-async def advance_checkpoint(client: Client, base_id: bytes) -> None:
+async def advance_checkpoint(client: Client, base_id: bytes, *, defer: bool = False) -> None:
     """Record that the cluster has had all versions of a sync base. If that fails, the next sync looks them up."""
     if base_id:
         with contextlib.suppress(DfsError):
-            await client.sync_checkpoint(base_id, advance=True)
+            await client.sync_checkpoint(base_id, advance=True, defer=defer)
+
+
+async def advance_if_behind(
+    client: Client, sync_base: SyncBase, checkpoint: Checkpoint, *, has_news: bool = False, defer: bool = False
+) -> None:
+    """Advance the `checkpoint` that a pass began with, if it is verified and the sync base has later versions.
+
+    `has_news` says that the pass has seen a change that no entry shows. Other passes must not cause a log entry.
+    """
+    if checkpoint.is_verified and (has_news or await asyncio.to_thread(sync_base.newest_version) > checkpoint.number):
+        await advance_checkpoint(client, await asyncio.to_thread(sync_base.base_id), defer=defer)
 
 
 async def _not_current(client: Client, prefix: str, rows: Iterable[Row]) -> dict[str, SyncBaseEntry]:

@@ -24,7 +24,7 @@ from dfs_core.sync.delete_confirmation import keys_digest
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.tree_overlap import MASS_DELETION_MIN
 from dfs_core.sync.plan.steps import Step
-from dfs_core.sync.record.sync_checkpoint import advance_checkpoint
+from dfs_core.sync.record.sync_checkpoint import advance_if_behind
 from dfs_core.sync.service.config import FolderRequest, SyncedFolder, edit_folders, find
 from dfs_core.sync.service.connections import connect
 from dfs_core.sync.service.leaving_files import LeavingFiles
@@ -79,8 +79,8 @@ class RenameGuard:
         if is_moving and (move := self._unfinished_move(await self._client.status())):
             raise self._unfinished_error(move)
         if is_quiet and (question := await self.question(sync_base)):
-            if seen.checkpoint.is_verified:  # later, the versions could not be looked up under their new keys
-                await advance_checkpoint(self._client, await asyncio.to_thread(sync_base.base_id))
+            # Later, the versions could not be looked up under their new keys.
+            await advance_if_behind(self._client, sync_base, seen.checkpoint)
             raise FolderRenamed(question)
 
     async def question(self, sync_base: SyncBase) -> Question | None:

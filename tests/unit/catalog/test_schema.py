@@ -24,8 +24,10 @@ from dfs_core.catalog.schema import (
 from dfs_core.db import page_checksums
 from dfs_core.db.connection import transaction
 from dfs_core.encoding.commands import (
+    AdvanceCheckpoints,
     BeginGeneration,
     BeginMove,
+    CheckpointAdvance,
     GrantAccess,
     LockVersion,
     RaiseLevel,
@@ -147,6 +149,7 @@ def full(ledger, drafts):
     assert ledger.apply(BeginMove(drafts.bytes(), "a", "b", node, 5)).reason == ""
     assert ledger.apply(SetQuota(drafts.bytes(), "a", 5)).reason == ""
     assert ledger.apply(SetSharedAddress(drafts.bytes(), "10.0.0.1", "files", b"kept", 0)).reason == ""
+    assert ledger.apply(AdvanceCheckpoints(drafts.bytes(), [CheckpointAdvance(drafts.bytes(), 1, node)])).reason == ""
     revision = ledger.reader.layout().revision
     assert ledger.apply(SetClusterLock(drafts.bytes(), "locking", 2, drafts.bytes(32), 5, revision)).reason == ""
     link = "link/" + "A" * 16

@@ -49,7 +49,7 @@ REFUSED_WITH = {
 OTHER_COMMANDS = """found admit set_member set_setting abandon condemn forget secret_epoch confirm_sheet keep_snapshot
     drop_snapshot record_receipt begin_generation lift_hold raise_level place_on_vaults place_groups set_presence
     grant_access revoke_access lock_version set_copies set_quota track_link pause_link set_shared_address recount
-    set_cluster_lock name_author grant_folders watch_history expire_judged
+    set_cluster_lock name_author grant_folders watch_history expire_judged advance_checkpoints
     skip_numbers revise_members begin_move end_move settle tick"""
 # The modules whose markers are on no way from the sheet to a file.
 UNREAD_MODULES = """autolock/encrypted_file.py catalog/log.py crypto/identity.py client/tree.py
@@ -80,7 +80,7 @@ def test_the_reader_knows_every_stored_format():
     assert markers - {*marker.findall(reader)} <= UNCHECKED_MARKERS
     formats = {value for name, value in vars(snapshot_content).items() if name.startswith("FORMAT_")}
     assert formats == {*read_dfs.FORMATS}
-    assert FEATURE_LEVEL == 17, "check that the reader's queries work at the new level, then change this number"
+    assert FEATURE_LEVEL == 18, "check that the reader's queries work at the new level, then change this number"
 
 
 class Changes:

@@ -185,9 +185,9 @@ async def test_a_synced_folder_counts_its_batches_as_pending(world, folder, tmp_
     fill(folder, *NAMES)
     machine, release, begin = Machine(world, tmp_path / "list"), asyncio.Event(), Recorder.advance_checkpoint
 
-    async def after_a_batch(self, client):
+    async def after_a_batch(self, client, **options):
         await release.wait()
-        await begin(self, client)
+        await begin(self, client, **options)
 
     monkeypatch.setattr(Recorder, "advance_checkpoint", after_a_batch)
     machine.add(folder)
