@@ -90,6 +90,7 @@ class Exchange(BaseExchange, Generic[Reply]):
         self._writable = Signal()
         self._message_arrived = Signal()
         self._wait_starts: list[float] = []  # since when each task has been waiting for the other side, oldest first
+        self._may_stall = False  # see `give_up_credit`
         # The responder sets this for an operator that is limited to folders (`server/folder_limits/`).
         self.narrowed: Callable[[Message], Awaitable[Message | None]] | None = None  # what to send instead, if any
         state.owner = self
@@ -148,8 +149,13 @@ class Exchange(BaseExchange, Generic[Reply]):
         self._state.incoming.widen_window(min(window, STREAM_CREDIT_BYTES))
 
     def give_up_credit(self) -> None:
-        """Send only the bytes for which the requester calls `grant_credit`. The responder calls it before its reply."""
+        """Send only the bytes for which the requester calls `grant_credit`. The responder calls it before its reply.
+
+        The requester then sets the pace, so it may pause for any time, like a local client. Pings still find a dead
+        one, and `stalled_s` still lets a busy node end the exchange.
+        """
         self._state.outgoing.limit_window(0)
+        self._may_stall = True
 
     def grant_credit(self, size: int) -> None:
         """Let the other side send `size` more bytes. From the first call on, it gets no other credit."""
@@ -181,8 +187,7 @@ class Exchange(BaseExchange, Generic[Reply]):
         incoming = self._state.incoming
         while not incoming.readable:
             self._raise_if_aborted()
-            # A peer that grants credit is still reading, and may reply only when it has caught up.
-            await self._wait_with_progress(self._readable, lambda: self._state.outgoing.credit)
+            await self._wait_in_time(self._readable)
         if not incoming.ended:  # a stream that has arrived completely stays readable after an abort
             self._raise_if_aborted()
         data = incoming.take(size_max)
@@ -349,12 +354,16 @@ class Exchange(BaseExchange, Generic[Reply]):
         finally:
             self._wait_starts.remove(began)
 
+    async def _wait_in_time(self, signal: Signal) -> None:
+        waiting = self._wait_for_peer(signal)
+        await (waiting if self._may_stall else self.link.in_time(waiting))
+
     async def _wait_with_progress(self, signal: Signal, progress: Callable[[], int]) -> None:
         """Wait for `signal` as long as the counter `progress()` keeps changing. Raises PeerTimeout if it stalls."""
         while True:
             before = progress()
             try:
-                await self.link.in_time(self._wait_for_peer(signal))
+                await self._wait_in_time(signal)
             except PeerTimeout:
                 if progress() == before:
                     raise

@@ -7,7 +7,7 @@ the tasks that it starts. Listings and other requests are not limited, or a sync
 Bytes wait for their turn before they cross the network. The request for a download therefore names the `rate`, and the
 node then sends only what `StreamReader` grants. A node of 0.18.0 ignores that field, and stays a whole window ahead.
 
-A node ends a stream that makes no progress, so a transfer must never wait long for its turn. Streams therefore move in
+A node may end a stream that makes no progress, so a transfer must never wait long for its turn. Streams therefore move in
 small pieces. A batch of uploads waits before its request, and is kept small so that the streams beside it still move.
 """
 
@@ -135,7 +135,7 @@ class StreamReader:
         return done
 
     async def _fill_window(self, bandwidth: Bandwidth) -> None:
-        """Grant credit for what was read, however little, so that the node does not take the stream for stalled.
+        """Grant credit for what was read, however little, so that a busy node does not take the stream for stalled.
 
         The window begins with one piece and grows as data arrives. Credit that the node does not use soon would
         otherwise be wasted on a short delta, or be used all at once after a slow disk has started.

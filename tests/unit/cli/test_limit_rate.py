@@ -10,6 +10,7 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
+from dfs_core.client.transfers.download import Retrieval
 from dfs_core.client.transfers.rate_limit import limited_rate
 from dfs_core.limits import KIB, MIB, STREAM_STALL_S
 from dfs_core.local import folder_service
@@ -175,14 +176,19 @@ async def test_the_limit_counts_content_and_the_progress_follows_it(world, line,
 
 
 @pytest.mark.slow
-async def test_a_download_goes_on_after_its_reader_has_paused_for_long(world, line):
-    content, written = os.urandom(SLOW), []
+async def test_a_download_goes_on_after_its_reader_has_paused_for_long(world, line, monkeypatch):
+    content, written, read_into = os.urandom(SLOW), [], Retrieval.read_into
+    pauses = [0, 2 * STREAM_STALL_S + 5]
+
+    async def read_late(retrieval, buffer):  # a `write` that blocked would also stop the node
+        await asyncio.sleep(pauses.pop(0) if pauses else 0)
+        return await read_into(retrieval, buffer)
 
     def write(block):
-        time.sleep(0 if written else STREAM_STALL_S + 5)
         written.append(bytes(block))
         return len(block)
 
+    monkeypatch.setattr(Retrieval, "read_into", read_late)
     await world.client.store(world.key("a"), content)
     async with line.connect() as client:
         with limited_rate(SLOW):

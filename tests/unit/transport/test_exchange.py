@@ -16,7 +16,6 @@ from dfs_core.errors import (
     PeerUnreachable,
     RemoteProtocolError,
 )
-from dfs_core.limits import STREAM_STALL_S
 from dfs_core.model.consensus.raft_types import TimeoutNow
 from tests.support.virtual_time import advance_until, settle
 
@@ -117,18 +116,6 @@ async def test_a_transfer_may_take_any_time_but_must_not_stall(monkeypatch):
         with pytest.raises(PeerTimeout):
             await exchange.read_into(bytearray(1000))
         assert turns == 4
-
-
-async def test_a_peer_that_reads_slowly_may_take_any_time_to_reply_on_its_stream():
-    async def handler(exchange):
-        await exchange.respond(ChunkFollows(1))
-        for _ in range(3):
-            await asyncio.sleep(0.9 * STREAM_STALL_S)
-            exchange.grant_credit(1)
-        await exchange.send(b"!")
-
-    async with answered_by(handler) as link, await link.open(FetchChunk(b"a"), timeout_s=5) as exchange:
-        assert await exchange.read(1) == b"!"
 
 
 async def test_many_requests_cancelled_at_once_are_limited():
