@@ -7,8 +7,8 @@ the tasks that it starts. Listings and other requests are not limited, or a sync
 Bytes wait for their turn before they cross the network. The request for a download therefore names the `rate`, and the
 node then sends only what `StreamReader` grants. A node of 0.18.0 ignores that field, and stays a whole window ahead.
 
-A node may end a stream that makes no progress, so a transfer must never wait long for its turn. Streams therefore move in
-small pieces. A batch of uploads waits before its request, and is kept small so that the streams beside it still move.
+A node may end a stream that makes no progress, so a transfer must never wait long for its turn. Streams therefore move
+in small pieces. A batch of uploads waits before its request, and is kept small so that streams beside it still move.
 """
 
 from __future__ import annotations
