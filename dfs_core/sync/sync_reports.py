@@ -12,7 +12,7 @@ import msgspec
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.tree import Problem
-from dfs_core.errors import FileThere, FileUnusable, VersionChanged
+from dfs_core.errors import FileThere, FileUnusable, PeerError, VersionChanged
 from dfs_core.problems.macos_privacy import file_error_text
 
 
@@ -48,6 +48,10 @@ def per_file_errors(path: Path | str, failed: Callable[[Problem], object]) -> It
         yield
     except PER_FILE_ERRORS as error:
         failed(Problem(str(path), error))
+    except PeerError as error:
+        if type(error) is not PeerError:  # the subclasses are about connections, perhaps that to the client's own node
+            raise
+        failed(Problem(str(path), error))  # the node cannot read the content now, as when its holders are offline
     except OSError as error:
         unusable = FileUnusable(str(path), file_error_text(error))
         unusable.__cause__ = error

@@ -23,7 +23,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
-from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.concurrent_work import as_async, run_concurrently
 from dfs_core.client.filename_key_mapping import folders_above
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.limits import KIB, MIB
@@ -32,6 +32,7 @@ from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.readers import disk
 from dfs_core.sync.plan.steps import REMOVALS, Source, Step, SyncAction, Wave
 from dfs_core.sync.state.sync_base_rows import SyncBaseEntry
+from dfs_core.sync.sync_reports import per_file_errors
 from dfs_core.sync.tree_diff import is_at_or_below
 
 SOURCE_BYTES_MIN = 16 * KIB  # a smaller file is no source, since its download in a batch is faster
@@ -185,7 +186,7 @@ async def _with_similar_files(
             candidates += [file for file in _nearest_in_size(synced, step.size) if file not in candidates]
         if not candidates:
             return
-        with contextlib.suppress(*PER_FILE_ERRORS, OSError):
+        with per_file_errors(step.pair.key, lambda problem: None):  # the transfer needs no similar file
             sample = await _sample_from_middle(observation, step)
             for file in candidates:
                 if sample in await _search_window(observation, step, file):
