@@ -111,11 +111,8 @@ class KeyListings:
         if request.removed:
             versions = await asyncio.to_thread(self._catalog.with_new_keys, versions)
         versions, more = _fitting_versions(versions, request.limit, heads)
-        if request.copies:
-            countable = _countable(versions)
-            if countable < len(versions):
-                versions = versions[:countable]
-                more = True
+        if request.copies and (countable := _countable(versions)) < len(versions):
+            versions, more = versions[:countable], True
         entries = await self._entries(versions, heads, hashes=hashes)
         if request.copies and not request.removed:
             entries = await self._describer.with_copies(versions, entries)
@@ -322,7 +319,11 @@ class KeyListings:
         if request.latest_keys:
             history = await asyncio.to_thread(self._catalog.with_latest_keys, key, history)
         versions, more = _fitting_versions(history, request.limit, {})
+        if request.copies and (countable := _countable(versions)) < len(versions):
+            versions, more = versions[:countable], True
         entries = await self._entries(versions, {}, hashes=request.hashes)
+        if request.copies:
+            entries = await self._describer.with_copies(versions, entries)
         if request.in_bucket:
             entries = [msgspec.structs.replace(entry, key=key) for entry in entries]
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))

@@ -203,11 +203,11 @@ class Replies:
         return replace(change, key=change.renamed_from, removed=True, size=0, renamed_from="", renamed_to=ELSEWHERE)
 
     def _entry_or_trace(self, entry: KeyEntry, readable: Collection[int]) -> KeyEntry:
-        """Return a readable entry, and of any other only that it exists."""
+        """Return a readable entry, and of any other only that it exists, and whether its content is lost."""
         if entry.version in readable:
             return self._entry(entry)
         if self._may_see(entry.key):
-            return self._entry(replace(entry, hash="", attributes={}))
+            return self._entry(replace(entry, hash="", attributes={}, copies=min(entry.copies, 1)))
         return _elsewhere(entry)
 
     def _change(self, change: KeyChange) -> KeyChange:

@@ -179,6 +179,11 @@ class ClusterReader:
         """Return whether the content of a version can still be read. Even a listed version may have lost chunks."""
         if not await self.has_unreadable_content():
             return True
+        # An operator that is limited to folders gets no `stat` of a version that has left them, but has its history.
+        page = await self._client.page_history(entry.key, entry.version + 1, 1, copies=True)
+        if counted := [row for row in page.entries if row.version == entry.version and row.copies >= 0]:
+            return counted[0].copies > 0
+        # A node of protocol 20 counts no copies in a history.
         return (await self._client.stat(entry.key, entry.version)).entry.copies != 0
 
     async def given_up_keys(self, files: Mapping[str, SyncBaseEntry]) -> set[str]:

@@ -22,6 +22,7 @@ from dfs_core.sync.merge_join import Pair
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.plan.losses import is_symlink
 from dfs_core.sync.plan.questions import returned_question
+from dfs_core.sync.plan.safe_replace import may_be_hidden_version
 from dfs_core.sync.plan.steps import HoldReason, Plan, Step, StepTest, SyncAction, holding
 from dfs_core.sync.sync_options import SyncOptions
 from dfs_core.sync.tree_diff import is_at_or_below
@@ -120,19 +121,22 @@ def _is_new_file(step: Step) -> bool:
 
 
 async def _with_kept_content(seen: Observation, steps: Sequence[Step]) -> list[Step]:
-    """Return the steps whose files have the content of a version in the history of their keys."""
+    """Return the steps whose files have, or may have, the content of a version in the history of their keys."""
     kept: dict[str, set[str]] = {}  # hashes by key
+    resembling: list[Step] = []
 
     async def fetch(step: Step) -> None:
         with contextlib.suppress(*PER_FILE_ERRORS):
             versions = await seen.cluster.versions_of_size(step.pair.key, step.size)
-            if contents := {one.hash for one in versions if stat.S_ISLNK(one.mode) == is_symlink(step)}:
+            if step.pair.found and any(may_be_hidden_version(step.pair.found, one) for one in versions):
+                resembling.append(step)
+            elif contents := {one.hash for one in versions if stat.S_ISLNK(one.mode) == is_symlink(step)}:
                 kept[step.pair.key] = contents
 
     await run_concurrently(as_async(steps), fetch, METADATA_OPS_IN_FLIGHT)
     files = [(step, step.pair.found) for step in steps if step.pair.found and step.pair.key in kept]
     hashes = await hash_files([found for _, found in files], lambda problem: None)  # the upload reports the error
-    return [step for step, found in files if hashes.get(found.path) in kept[step.pair.key]]
+    return resembling + [step for step, found in files if hashes.get(found.path) in kept[step.pair.key]]
 
 
 def _folders_of(seen: Observation, keys: set[str], steps: Sequence[Step]) -> set[str]:

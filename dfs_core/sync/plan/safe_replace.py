@@ -22,9 +22,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS, as_async, run_concurrently
+from dfs_core.client.local_files.found_files import Found, has_mtime
 from dfs_core.client.local_files.open_files import require_no_writer
 from dfs_core.client.local_files.symlink_following import stat_followed
 from dfs_core.client.tree import Problem
+from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, FileUnusable
 from dfs_core.sync.batch_listing_and_hashing import local_hash
 from dfs_core.sync.change_detection import KnownFile, attributes_match
@@ -188,11 +190,27 @@ async def _deletion(seen: Observation, step: Step) -> Step:
     content = base.hash if unchanged and base is not None else ""
     if not uploads_edit and await is_dispensable(seen, fresh_step, content):
         return deletion
+    assert fresh_pair.found is not None
+    if base is None and await _resembles_hidden_version(seen, fresh_pair.key, fresh_pair.found):
+        text = "was not deleted: the stored file that it resembles cannot be read. Store it, or delete it yourself"
+        raise FileUnusable(fresh_pair.found.path, text)
     if may_upload:
         return with_upload_mode(seen, fresh_step._replace(action=SyncAction.STORE, expects=None))
-    assert fresh_pair.found is not None
     text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
     raise FileUnusable(fresh_pair.found.path, text)
+
+
+def may_be_hidden_version(local_file: Found, entry: KeyEntry) -> bool:
+    """Return whether the file resembles a version without a hash, such as one that has left an operator's folders.
+
+    That is a reason to ask before the file is uploaded, but no proof that it may be deleted.
+    """
+    return not entry.hash and entry.size == local_file.facts.st_size and has_mtime(local_file, entry)
+
+
+async def _resembles_hidden_version(seen: Observation, key: str, local_file: Found) -> bool:
+    versions = await seen.cluster.versions_of_size(key, local_file.facts.st_size)
+    return any(may_be_hidden_version(local_file, entry) for entry in versions)
 
 
 async def _unless_changed(step: Step) -> Step:
@@ -275,8 +293,12 @@ async def is_dispensable(seen: Observation, step: Step, content: str = "", after
     else:
         content = content or await local_hash(local_file)
         same_content = [entry for entry in same_size if entry.hash == content]
+    if not same_content and is_superseded and base is not None:
+        # A limit to folders hides the hashes of a file that has left them, so any later version may be this content.
+        hidden = (entry for entry in same_size if not entry.hash and entry.version > base.version)
+        return all([await seen.cluster.is_readable(entry) for entry in hidden])
     if not same_content:
-        return is_superseded
+        return False
     for entry in same_content:
         if await seen.cluster.is_readable(entry):
             return True

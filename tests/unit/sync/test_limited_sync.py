@@ -3,10 +3,12 @@
 `tests/soak/sync_model/limited.py` tries ordinary days.
 """
 
+import shutil
+
 import pytest
 import pytest_asyncio
 
-from dfs_core.errors import InvalidInput, NotAllowed
+from dfs_core.errors import InvalidInput, NotAllowed, Unconfirmed
 from dfs_core.sync.service.add import examine
 from dfs_core.sync.service.config import NodeTarget, SyncedFolder
 from dfs_core.sync.service.status_text import summary
@@ -26,7 +28,7 @@ from tests.unit.sync.service.test_renamed_folder import (
     waits,
 )
 
-from .test_folder_sync import BOTH, synchronise_key
+from .test_folder_sync import BOTH, DOWN, put, synchronise_key
 from .test_given_up_files import content, remove_and_give_up
 
 
@@ -106,6 +108,51 @@ async def test_the_last_copy_of_a_given_up_file_stays(world, laptop, folder):
     await remove_and_give_up(world, "lost", (await laptop.stat(world.key("k/lost"))).entry.version)
     await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
     assert on_disk(folder)["lost"] == content(world, "lost")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("direction", [BOTH, DOWN])
+async def test_files_that_are_taken_out_stay_only_if_their_own_content_is_lost(own_world, folder, direction):
+    world = own_world
+    laptop = await world.operator("laptop", limited_to=[world.key("k")])
+    names = ("removed", "replaced", "lost", "lost and replaced", "lost after a chmod")
+    for name in (*names, "stays"):
+        await put(world, name, content(world, name))
+    await synchronise_key(laptop, folder, direction, world.key("k"), delete=True)
+    synced_version = (await laptop.stat(world.key("k/lost after a chmod"))).entry.version
+    await put(world, "lost after a chmod", content(world, "lost after a chmod"), mode=0o100600)
+    await world.client.forget(world.key("k/lost after a chmod"), synced_version)  # as if it had expired
+    for name in names:
+        (chunk,) = (await world.client.stat(world.key(f"k/{name}"), chunk_list=True)).chunks
+        await world.client.move(world.key(f"k/{name}"), world.key(f"private/{name}"))
+        if "replaced" in name:
+            await put(world, name, b"new")
+        if "lost" in name:
+            world.lose(chunk.address, str(world.node.node_id))
+            await world.client.verify(world.key(f"private/{name}"))
+    await advance_until(laptop.health, lambda health: health.report.lost_chunks, pause_s=1)
+
+    watcher = await synchronise_key(laptop, folder, direction, world.key("k"), delete=True)
+
+    files = on_disk(folder)
+    assert files["replaced"] == files["lost and replaced"] == b"new"
+    assert set(files.values()) == {b"new", *(content(world, name) for name in (*names[2:], "stays"))}
+    assert ["was not deleted" in problem.text for problem in watcher.problems] == [True, True]
+
+
+async def test_an_old_copy_of_a_file_that_was_taken_out_is_not_stored_unasked(world, laptop, folder, tmp_path):
+    """The operator may not know the file's hash, so it asks, but has no proof that would let it delete the copy."""
+    for name in ("diary", "stays"):
+        write(folder / name, name)
+    await synchronise_key(laptop, folder, BOTH, world.key("k"), delete=True)
+    restored = shutil.copytree(folder, tmp_path / "restored")
+    await world.client.move(world.key("k/diary"), world.key("private/diary"))
+    with pytest.raises(Unconfirmed) as question:
+        await synchronise_key(laptop, restored, BOTH, world.key("k"), delete=True)
+    assert question.value.returned
+    watcher = await synchronise_key(laptop, restored, BOTH, world.key("k"), delete=True, returned="delete")
+    assert "delete it yourself" in watcher.problems[0].text
+    assert "diary" in on_disk(restored) and list(await stored(world, "k")) == ["stays"]
 
 
 async def test_a_confirmed_deletion_needs_no_note_and_other_machines_then_ask(world, machine, reach, folder, tmp_path):
