@@ -213,6 +213,7 @@ class Scheduler:
             if (
                 is_local_copy
                 or is_ignore_file(key)
+                or step.prerequisite is not None  # its kept copy is reviewed at the end of the pass
                 or (step.action is SyncAction.RETRIEVE and is_at_or_below(key, read_only))
             ):
                 continue

@@ -18,7 +18,7 @@ from fsspec.implementations.local import LocalFileSystem, make_path_posix
 from fsspec.implementations.memory import MemoryFileSystem
 from fsspec.tests import abstract
 
-from dfs_core.client import NodeNotRunning, VersionChanged
+from dfs_core.client import NodeNotRunning, SyncClient, VersionChanged
 from dfs_core.filesystem import DfsFileSystem
 from dfs_core.local import LocalCluster
 
@@ -118,6 +118,15 @@ class TestPipe(abstract.AbstractPipeTests, Fixtures):
 
 
 class TestMore(Fixtures):
+    def test_put_leaves_a_stored_symlink_one(self, fs, fs_path, cluster, tmp_path):
+        (tmp_path / "diary").write_text("secret")
+        (link := tmp_path / "link").symlink_to("diary")
+        with SyncClient.connect(cluster.node("n1").control) as client:
+            client.store(f"{fs_path}/link", b"diary", mode=link.lstat().st_mode)
+        for name, content in (("link", b"diary"), ("other", b"secret")):
+            fs.put(str(link), f"{fs_path}/{name}")
+            assert fs.cat(f"{fs_path}/{name}") == content
+
     def test_it_behaves_like_the_memory_file_system_of_fsspec(self, fs, fs_path):
         def answer(files: Any, at: str, ask: Callable[[Any, str], Any]) -> str:
             files.pipe({f"{at}/a": b"12345", f"{at}/d/b": b"678", f"{at}/d/e/c": b""})

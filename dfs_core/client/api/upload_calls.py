@@ -23,9 +23,11 @@ from dfs_core.client.connections.connection import (
     uses_deltas,
     while_busy,
 )
-from dfs_core.client.local_files.upload_sources import FileSource, StreamSource
+from dfs_core.client.local_files import confined_disk as disk
+from dfs_core.client.local_files.upload_sources import FileSource, StreamSource, open_found
 from dfs_core.client.transfers import batch, rate_limit, upload
 from dfs_core.client.transfers.repeatable_source import RepeatableSource
+from dfs_core.client.transfers.stored_symlinks import stored_symlink
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.client.units.sqlite.sources import open_or_snapshot
 from dfs_core.encoding.control_messages import (
@@ -156,6 +158,7 @@ class UploadCalls(KeyCalls):
 
         `expects` makes the upload conditional: it is the number of the version that must be current, or 0 if the key
         must not exist. `attributes` (at most 16 KiB) are encrypted and stored with the version (`KeyEntry.attributes`).
+        A symlink at `path` is followed, unless `key` is stored as a symlink; it is then stored as one again.
 
         Raises FileUnusable if the file cannot be read, and FileChanged if it changes during the upload. Raises
         VersionChanged if the current version is not `expects`. Raises NotEnoughCopies or NoMajority if too few nodes
@@ -163,8 +166,11 @@ class UploadCalls(KeyCalls):
         nothing is stored. Raises OutcomeUnknown if the connection was lost after the last byte; it is safe to store the
         file again.
         """
+        link = await stored_symlink(self, path, key)
+        with disk.unconfined():  # the caller has named this path
+            source = await (open_or_snapshot(Path(path)) if link is None else open_found(link))
         return await self.store_source(
-            await open_or_snapshot(Path(path)),
+            source,
             key,
             min_copies=min_copies,
             progress=progress,

@@ -65,6 +65,7 @@ async def store(world, path, key):
 UPLOADS_OF_A_LINK = {
     "put": lambda world, link: store(world, link, "k/é"),
     "put -r": lambda world, link: store(world, link.parent, "k"),
+    "python": lambda world, link: world.client.store_path(link, world.key("k/é")),
     "sync": lambda world, link: sync(world, link.parent, Direction.UP),
 }
 
