@@ -161,7 +161,7 @@ class SyncedFolders(Controller):
             self.pane.issues.focus()
 
     def choose(self, row: str) -> None:
-        """Handle enter on an issue: ask the user to confirm a mass deletion, or to choose a version of a conflict."""
+        """Handle enter on an issue: ask about a mass deletion, a conflict or the files that stay excluded."""
         selected = self.pane.selected
         issue = self.pane.shown.get(row)
         if selected is None or issue is None:
@@ -170,10 +170,21 @@ class SyncedFolders(Controller):
             self._ask_confirmation(selected)
         elif issue.kind == "conflict":
             self.run(self._compare(issue.path, only_downloads=selected.folder.direction == "down"), "conflict")
+        elif issue.kind == "kept copy":
+            self._offer_to_lift(selected, issue.path)
         elif is_left_behind(selected.state.problem):
             self.app.perform("take_along")
         else:
             self.show_message("This entry needs no decision.")
+
+    def _offer_to_lift(self, selected: FolderWithState, copy: str) -> None:
+        if self.app.read_only:
+            self.show_message("Cannot sync excluded files with --read-only: restart dfs-tui without it.", Level.WARNING)
+            return
+        effect = f"Everybody who may read {selected.folder.key}/ can then read the files that are uploaded."
+        text = [f"{selected.state.kept_copies.get(copy, copy)}.", "", effect]
+        lift = Answer("Sync them", lambda: self._run_and_poll(tasks.lift_exclusion(self.bridge, copy)))
+        self.confirm("Sync the excluded files?", text, lift, danger=True)
 
     def _ask_confirmation(self, selected: FolderWithState) -> None:
         if self.app.read_only:

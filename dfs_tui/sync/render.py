@@ -35,6 +35,7 @@ _SIGNS = {"same": "done", "working": "starting", "waits": "attention", "trouble"
 _KINDS: dict[str, Tone] = {
     "question": "bad",
     "conflict": "warn",
+    "kept copy": "warn",
     "problem": "warn",
     "pending": "accent",
     "left out": "dim",
@@ -64,7 +65,9 @@ def issue_cells(issue: FolderIssue) -> Row:
         text += f"; {stored_copy_age(issue.at_ms)}"
     return {
         "what": cell(issue.what, "dim" if is_done else _KINDS[issue.kind]),
-        ">text" if issue.kind in ("question", "problem", "left out") else "text": cell(text, "dim" if is_done else ""),
+        ">text" if issue.kind in ("question", "kept copy", "problem", "left out") else "text": cell(
+            text, "dim" if is_done else ""
+        ),
         "at": cell(fmt.when(issue.at_ms / 1000) if is_done else "", "dim"),
     }
 

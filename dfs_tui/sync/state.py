@@ -12,7 +12,7 @@ from dfs_core.sync.service.state import FolderState, Question
 from dfs_tui.sync.advice import is_left_behind, with_keys
 from dfs_tui.widgets import format as fmt
 
-Kind = Literal["question", "conflict", "problem", "pending", "left out", "recent"]
+Kind = Literal["question", "conflict", "kept copy", "problem", "pending", "left out", "recent"]
 
 
 class FolderWithState(NamedTuple):
@@ -35,7 +35,7 @@ class FolderIssue(NamedTuple):
     """One row in a folder's detail table: a question, a conflict, a problem, an omission or a change.
 
     `what` is a short label; for a change, it is the action as `dfs-core sync` names it. `path` is the path of the
-    conflict copy, for conflicts only. For a pending upload, `at_ms` is the time of the stored copy.
+    conflict copy or of the kept copy of an ignore file. For a pending upload, `at_ms` is the time of the stored copy.
     """
 
     kind: Kind
@@ -58,8 +58,11 @@ def issues_of(one: FolderWithState) -> Iterator[FolderIssue]:
         yield FolderIssue("problem", "problem", "it belongs to an earlier cluster; enter offers to take it along")
     elif state.problem:
         yield FolderIssue("problem", "problem", state.problem)
+    for copy, note in state.kept_copies.items():
+        yield FolderIssue("kept copy", "excluded", f"{note}; enter offers that", path=copy)
     for note in state.notes:
-        yield FolderIssue("problem", "note", with_keys(note))
+        if note not in state.kept_copies.values():
+            yield FolderIssue("problem", "note", with_keys(note))
     for copy in state.conflicts:
         path = Path(copy)
         original = path.with_name(original_name(path.name) or path.name)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from dfs_core.client import DfsError
+from dfs_core.client import DfsError, FileUnusable
 from dfs_core.client.exclusions.excludes import Excluded
 from dfs_core.disk.whole_files import read_whole
 from dfs_core.paths import Route, default_node, default_route, operator_dir, own_node
@@ -240,6 +240,20 @@ def _version(path: Path) -> Version:
     except OSError:
         return Version(path.name, -1, 0.0, b"")
     return Version(path.name, stat.st_size, stat.st_mtime, content)
+
+
+async def lift_exclusion(bridge: Bridge, copy: str) -> None:
+    """Delete the kept copy of an ignore file at the path `copy`, so that the files that it excludes are synced."""
+
+    def delete() -> None:
+        try:
+            Path(copy).unlink(missing_ok=True)
+        except OSError as error:
+            raise FileUnusable(copy, error.strerror or str(error)) from error
+
+    with bridge.track_action(f"delete the kept copy {copy}", copy) as action:
+        await _run_blocking(delete)
+        action.message = f"The earlier patterns no longer apply in {tilde(str(Path(copy).parent))}"
 
 
 async def resolve(bridge: Bridge, copy: str, kept: ConflictChoice) -> None:

@@ -792,6 +792,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "failed_files": "number of files that cannot be synced now",
         "left_out_files": "number of files that are never synced although no pattern excludes them, such as sockets",
         "left_out": "the first 200 of those files, with the reasons",
+        "kept_copies": "the path of each kept copy of a `.dfsignore`, with its note; delete it to sync its files",
         "notes": "remarks about the whole folder, such as directories that cannot be watched for changes",
         "recent": "the most recent sync actions, each with its time (`at_ms`), its kind (`act`) and the file's `name`",
         "wish_ms": "when you made the last request that the sync service has carried out, such as a confirmation",

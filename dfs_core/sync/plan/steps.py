@@ -94,7 +94,6 @@ class Prerequisite(Enum):
     """A write that must succeed before the step of an ignore file is carried out (see `ignore_file_changes`)."""
 
     KEEP_COPY = auto()
-    RECORD_DELETION = auto()
     RECORD_RESTORE = auto()
 
 

@@ -108,6 +108,7 @@ class FolderState(msgspec.Struct, frozen=True):
     failed_files: int = 0  # `problems` has only the first LISTED_MAX
     left_out_files: int = 0  # the number of files that are never synced, although no pattern excludes them
     left_out: tuple[str, ...] = ()  # the notes on the first LISTED_MAX of them
+    kept_copies: dict[str, str] = {}  # the paths of kept copies of ignore files, each with its text in `notes`
 
 
 def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import os
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -22,7 +22,7 @@ import msgspec
 from dfs_core.client.api.client import Client
 from dfs_core.client.api.gateway_sync_registration import FolderAnnouncement
 from dfs_core.client.connections.read_confirmation import unconfirmed_error
-from dfs_core.client.exclusions.excludes import is_ignore_file
+from dfs_core.client.exclusions.excludes import is_ignore_file, is_kept_copy
 from dfs_core.client.filename_key_mapping import is_folder_key, original_name
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.sqlite_files import database_key
@@ -164,7 +164,7 @@ class FolderWorker:
         await self._check_cluster(connection.client)
         sync = await asyncio.to_thread(Synchroniser, connection.client, path, self._folder.key, self._options(), self)
         self._root_paths = {"", self._folder.path, await asyncio.to_thread(os.path.realpath, path)}
-        self._set(notes=())
+        self._set(notes=(), kept_copies={})
         renames = RenameGuard(sync, self._folder)
         await self._wait_while_renamed(renames, connection.client)
         sync.on_plan, sync.on_batch = partial(self._on_plan, sync), self._tally.batch_begins
@@ -310,12 +310,14 @@ class FolderWorker:
         existing = await asyncio.to_thread(existing_conflict_copies, self._folder.path, conflicts)
         if not self._loop.scheduler.has_transfers:  # otherwise the error of a transfer may come back
             self._failures = 0
-        self._show_exclusions(tuple(self._sync.exclusions.values()))
+        self._show_exclusions(self._sync.exclusions)
         wish_ms = self._request.at_ms or self.state.wish_ms
         self._report(tuple(questions.values()), existing, run_ms=now_ms(), problem="", wish_ms=wish_ms)
         return bool(questions)
 
-    def _show_exclusions(self, notes: Collection[str]) -> None:
+    def _show_exclusions(self, exclusions: Mapping[str, str]) -> None:
+        self._set(kept_copies={path: note for path, note in exclusions.items() if is_kept_copy(path)})
+        notes = tuple(exclusions.values())
         replaced = {*self._exclusion_notes, *notes}
         self._exclusion_notes = notes
         if replaced:

@@ -1021,7 +1021,8 @@ class TwoFolders:
             self.mount(side)
             return
         if act in ("exclude", "include"):
-            self.discard(folder / ".dfsignore")
+            for rules in (folder / ".dfsignore", *folder.glob(".dfsignore.kept-*")):
+                self.discard(rules)
             if act == "exclude":
                 self._written += 1
                 write(folder / ".dfsignore", f"# {self._written}\n{details[0]}\n")

@@ -654,9 +654,11 @@ async def test_a_kept_copy_for_a_moved_file_stays_in_force_and_is_always_reporte
     service.add(a.path)
     async with service.running():
         await advance_until(service.state, lambda state: state.state == "same" and notice in state.notes)
+        assert service.state().kept_copies == {str(copy): notice}
         assert not await stored_pay(world)
         copy.unlink()
         await advance_until(service.state, lambda state: state.state == "same" and not state.notes)
+        assert not service.state().kept_copies
     assert await stored_pay(world)
 
 

@@ -82,6 +82,18 @@ async def test_the_question_about_a_restored_folder_offers_no_deletion_everywher
     await drive.until(lambda: load_folders()[0].wish.act == "remove")
 
 
+async def test_a_folder_offers_to_sync_the_files_that_a_kept_copy_excludes(drive, home):
+    (home / "letters").mkdir()
+    (copy := home / "letters/.dfsignore.kept-1a2b3c4d").write_text("/private")
+    keep(home / "letters", state="same", notes=("files stay here",), kept_copies={str(copy): "files stay here"})
+    await drive.press("3")
+    await drive.until(lambda: "files stay here; enter offers that" in drive.text)
+    await drive.press("enter", "enter", "enter")
+    assert "Sync the excluded files?" in drive.text and copy.exists(), "enter is no answer to this question"
+    await drive.press("y")
+    await drive.until(lambda: not copy.exists())
+
+
 async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_side_by_side(home):
     copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
     copy.parent.mkdir()
