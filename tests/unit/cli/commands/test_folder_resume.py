@@ -18,6 +18,8 @@ from dfs_core.sync.service.state import FolderState, Question, write_state
         ({"returned": True}, "--accept", "the files are being uploaded again"),
         ({"returned": True}, "--undo", "the files are being deleted here"),
         ({"returned": True}, "--delete", "or --undo to delete them here"),
+        ({"merges": True}, "--accept", "it is being merged with the stored files"),
+        ({"merges": True}, "--undo", "or 'dfs-core folder remove' to keep it apart"),
         ({"renamed_to": "post"}, "--undo", "it stays with the old name"),
         ({"renamed_to": "post"}, "--delete", "the files are being deleted here"),
     ],

@@ -70,7 +70,9 @@ async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed
     await drive.until(lambda: "paused" in drive.text)
 
 
-@pytest.mark.parametrize(("kind", "answer"), [("went_back", "Undo the change"), ("returned", "Delete here")])
+@pytest.mark.parametrize(
+    ("kind", "answer"), [("went_back", "Undo the change"), ("returned", "Delete here"), ("merges", "Merge")]
+)
 async def test_the_question_about_a_restored_folder_offers_no_deletion_everywhere(drive, kind, answer):
     question = Question("/srv/letters", "3 files went back", "store the older versions", 3, **{kind: True})
     keep("/srv/letters", state="waits", questions=(question,))
