@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -40,7 +39,8 @@ def as_stored(found: Found, entry: KeyEntry | None) -> Found:
 async def stored_symlink(client: KeyCalls, path: Path | str, key: str) -> Found | None:
     """Return the symlink at `path`, which the user has named, if `key` is a symlink too. Otherwise return None."""
     with contextlib.suppress(OSError, ValueError, KeyNotFound):  # the upload reports an unusable path
-        link = await asyncio.to_thread(os.lstat, Path(path))  # without a final slash, which would lead to the target
+        with disk.unconfined():
+            link = await asyncio.to_thread(disk.lstat, Path(path))  # without a final slash, which leads to the target
         if stat.S_ISLNK(link.st_mode) and stat.S_ISLNK((await client.stat(key, holders=False)).entry.mode):
             return Found(str(Path(path)), key, link)
     return None

@@ -124,11 +124,6 @@ class ClusterReader:
     async def all_keys(self, prefix: str) -> list[KeyEntry]:
         return [entry async for page in pages(self._client, prefix, hashes=True) for entry in page.entries]
 
-    async def had_prefix(self, prefix: str) -> bool:
-        """Return whether a key that begins with `prefix` was removed or renamed."""
-        page = await self._client.page_keys(prefix, limit=1, removed=True, folders=True)
-        return bool(page.entries)
-
     async def own_author(self) -> str:
         """Return the `KeyEntry.stored_by` of the versions that this sync stores."""
         return await own_author(self._client)
