@@ -177,22 +177,22 @@ async def _sync_base(
     Yields the watcher to report to, which records the downloads with `leave_base`. If the download `compares` existing
     files with the stored ones, it also yields the record of the unchanged files.
     """
+    from dfs_core.sync.record import begun_restores, transfer_base  # other calls need no SQLite
+
     async with contextlib.AsyncExitStack() as stack:
         recorder, unchanged = watcher, None
-        cluster = (await client.status()).cluster if leave_base else ""
+        cluster = (await client.status()).cluster
         if compares:
             from dfs_core.sync.unchanged_files import unchanged_files  # other calls need no SQLite
 
-            unchanged = await stack.enter_async_context(unchanged_files(cluster, folder, prefix))
-        if leave_base:
-            from dfs_core.sync.record import begun_restores, transfer_base  # other calls need no SQLite
-
-            await stack.enter_async_context(begun_restores.restoring(cluster, [(folder, prefix)]))
-            if prefix and at is None:
-                skips = if_exists is IfExists.SKIP
-                recorder = await stack.enter_async_context(
-                    transfer_base.recording_downloads(client, cluster, watcher, folder, prefix, skips_unread=skips)
-                )
+            unchanged = await stack.enter_async_context(unchanged_files(cluster if leave_base else "", folder, prefix))
+        # Also without `leave_base`: a sync of this directory must not take the files that are left out for deleted.
+        await stack.enter_async_context(begun_restores.restoring(cluster, [(folder, prefix)]))
+        if leave_base and prefix and at is None:
+            skips = if_exists is IfExists.SKIP
+            recorder = await stack.enter_async_context(
+                transfer_base.recording_downloads(client, cluster, watcher, folder, prefix, skips_unread=skips)
+            )
         yield recorder, unchanged
 
 
