@@ -89,7 +89,7 @@ class ComparisonScope:
         if not self.keys:
             return set()
         removals = sum(step.action in REMOVALS for step in steps)
-        if has_unknown_names or (removals >= MASS_DELETION_MIN and 2 * removals > seen.base.file_count()):
+        if has_unknown_names or _may_be_mass_deletion(seen, removals):
             return {seen.root.key}
         steps = [step for step in steps if step.action is not SyncAction.AGREE]
         keys = {step.pair.key for step in steps if step.action is not SyncAction.KEEP or step.base is not None}
@@ -97,3 +97,11 @@ class ComparisonScope:
         changed = {step.pair.found.key for step in steps if step.pair.found is not None}
         folders = {folder for folder, _, name in parts if changes_rules(name)}
         return folders | self._links.other_names(seen.root, changed.__contains__)
+
+
+def _may_be_mass_deletion(seen: Observation, removals: int) -> bool:
+    """Return whether the guard must count the files that are left after these removals. Does blocking I/O."""
+    if removals < MASS_DELETION_MIN:
+        return False
+    # `rm -rf *` spares the hidden files, which are most files of some homes.
+    return 2 * removals > seen.base.file_count() or not seen.base.has_more_visible_files(seen.root.key, 2 * removals)
