@@ -247,7 +247,7 @@ async def _would_upload(client: Client, candidate: UploadCandidate) -> bool:
     if candidate.content_match is ContentMatch.SURE:
         return False
     if candidate.content_match is ContentMatch.NO:
-        await asyncio.to_thread(require_uploadable, candidate.found)
+        await asyncio.to_thread(require_uploadable, candidate.found, candidate.opener)
         return True
     return candidate.entry is None or not await has_stored_content(client, candidate.found, candidate.entry)
 

@@ -1,14 +1,15 @@
 """Upload databases and git directories as units in `store`, which otherwise treats files singly and removes nothing.
 
-A database is stored as one snapshot, and its stored journals are removed afterwards. A git directory is stored in three
-stages, each only if the one before has succeeded: objects, state, and the removal of the keys that it no longer has
-(`units.git.upload`).
+A database is stored as one snapshot, unless it is damaged and would replace a stored version. Its stored journals are
+removed afterwards. A git directory is stored in three stages, each only if the one before has succeeded: objects,
+state, and the removal of the keys that it no longer has (`units.git.upload`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import stat
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
 from functools import partial
@@ -37,6 +38,7 @@ from dfs_core.client.units.git.rescue import rescue_in_cluster
 from dfs_core.client.units.git.rules import emptied_problem
 from dfs_core.client.units.git.state import Base, own_entries, own_files, read_version
 from dfs_core.client.units.git.upload import UploadPlan, plan_upload
+from dfs_core.client.units.sqlite.sources import open_or_snapshot_blocking
 from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
@@ -60,6 +62,13 @@ class _Repository(msgspec.Struct):
     state: list[UploadCandidate] = msgspec.field(default_factory=list)
     is_repacked: bool = False
     plan: UploadPlan | None = None
+
+
+async def _with_database_check(candidate: UploadCandidate) -> UploadCandidate:
+    """Return `candidate` so that its upload fails if it is a damaged database. Other files can still go in batches."""
+    if not await asyncio.to_thread(sqlite.is_database, candidate.found.path):
+        return candidate
+    return candidate._replace(opener=partial(open_or_snapshot_blocking, replaces=True))
 
 
 class UnitUploads(FullStoreWatcher):
@@ -128,7 +137,9 @@ class UnitUploads(FullStoreWatcher):
             folders = possible_git_folders(key)
             repository = await self._repository_of(candidate.found, folders) if folders else None
             name = key[len(repository.key) + 1 :] if repository else ""
-            if repository is None:
+            if repository is None and self._may_replace_database(candidate):
+                yield await _with_database_check(candidate)
+            elif repository is None:
                 yield candidate
             elif problem := emptied_problem(name, candidate.found, candidate.entry):
                 self.failed(problem)
@@ -137,6 +148,14 @@ class UnitUploads(FullStoreWatcher):
             elif role is not GitFileRole.TRANSIENT:
                 repository.is_repacked |= is_pack(name) and candidate.content_match is ContentMatch.NO
                 yield candidate
+
+    def _may_replace_database(self, candidate: UploadCandidate) -> bool:
+        """Return whether a file of a directory may be a changed database. A single file is stored as it is."""
+        if candidate.entry is None or candidate.content_match is ContentMatch.SURE:
+            return False
+        found = candidate.found
+        is_file = stat.S_ISREG(found.facts.st_mode)
+        return is_file and sqlite.has_database_size(found.facts.st_size) and found.path not in self._files
 
     async def _is_side_file(self, path: str) -> bool:
         main = sqlite.database_key(path)
