@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from dfs_core.client.api.client import Client
 from dfs_core.client.concurrent_work import PER_FILE_ERRORS
@@ -30,7 +31,11 @@ from dfs_core.sync.kept_rules import (
 from dfs_core.sync.observe.readers import ClusterReader
 from dfs_core.sync.record.excluded_records import record_excluded
 from dfs_core.sync.state.sync_base import SyncBase, has_sync_base
+from dfs_core.sync.state.sync_base_rows import SyncBaseEntry
 from dfs_core.sync.tree_diff import is_at_or_below
+
+if TYPE_CHECKING:
+    from dfs_core.sync.upload_ignore_files import RestedIgnoreFiles
 
 
 class UploadExclusions:
@@ -42,13 +47,20 @@ class UploadExclusions:
         self.walk_options = walk_options._replace(passed_over=self.excluded.append, reached=self._reached.append)
         self._newer: dict[str, bytes] = {}  # by the key of each restored ignore file
         self._unreadable: dict[str, Problem] = {}  # by directory, if the newer version cannot be downloaded
+        self._rested: RestedIgnoreFiles | None = None
         self.notices: dict[str, str] = {}  # by path: what is left out although no pattern of the user matches it
 
     @classmethod
     async def load(cls, client: Client, root: Root, walk_options: Walked) -> UploadExclusions:
-        """Return an instance that knows the stored versions of the ignore files that went back."""
+        """Wait for ignore files that are being saved, and read the stored versions of those that went back."""
         self, cluster = cls((await client.status()).cluster, root, walk_options), ClusterReader(client, root.key)
-        for found in await asyncio.to_thread(self._restored):
+        if not (rows := await asyncio.to_thread(self._known_ignore_files)):
+            return self
+        from dfs_core.sync.upload_ignore_files import RestedIgnoreFiles  # most uploads start faster without it
+
+        self._rested = RestedIgnoreFiles(root, rows)
+        await self._rested.wait()
+        for found in await asyncio.to_thread(self._restored, rows):
             folder = found.path.rpartition("/")[0]
             try:
                 if (entry := await cluster.current(found.key)) is not None and has_patterns(entry):
@@ -64,16 +76,18 @@ class UploadExclusions:
     def _base(self) -> contextlib.closing[SyncBase]:
         return contextlib.closing(SyncBase(self._cluster, Path(self._root.path), self._root.key, for_transfer=True))
 
-    def _restored(self) -> list[Found]:
+    def _known_ignore_files(self) -> dict[str, SyncBaseEntry]:
         if not self._has_base():
-            return []
+            return {}
         with self._base() as sync_base:
-            rows = sync_base.with_key_part(f"/{IGNORE_NAME}")
+            return {key: row for key, row in sync_base.with_key_part(f"/{IGNORE_NAME}").items() if is_ignore_file(key)}
+
+    def _restored(self, rows: Mapping[str, SyncBaseEntry]) -> list[Found]:
         restored, root = [], self._root
         with disk.confined_to(root.path):
-            for key in filter(is_ignore_file, rows):
+            for key, row in rows.items():
                 path = path_of(root, key)
-                if isinstance(found := stat_path(path, key, self.walk_options), Found) and went_back(found, rows[key]):
+                if isinstance(found := stat_path(path, key, self.walk_options), Found) and went_back(found, row):
                     restored.append(found)
         return restored
 
@@ -82,6 +96,8 @@ class UploadExclusions:
 
         With `writes`, the sync base records the directories that patterns name.
         """
+        if self._rested is not None:
+            files = self._rested.filter(files)
         if writes or self._has_base():
             with self._base() as sync_base:
                 renamed = RenamedDirectories(self._root, sync_base)

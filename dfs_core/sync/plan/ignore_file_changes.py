@@ -26,6 +26,7 @@ from dfs_core.sync.kept_rules import KeptRules, has_patterns, restore_notice, we
 from dfs_core.sync.linked_files import keys_on_the_way
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.observe.readers import disk
+from dfs_core.sync.plan.ignore_file_saves import STILL_CHANGING
 from dfs_core.sync.plan.steps import HoldReason, KeptCopy, Plan, Prerequisite, Step, SyncAction, holding
 from dfs_core.sync.tree_diff import is_at_or_below
 from dfs_core.util.typed_text import TypingMistake
@@ -115,9 +116,8 @@ async def protect_rules(seen: Observation, plan: Plan, restored: Collection[str]
     if not (changes or unsettled):
         return
     for key in unsettled:
-        text = "is still being changed, so nothing in its directory was uploaded. Close the program that writes it"
         path = seen.disk_path(key)
-        plan.problems.append(Problem(path, FileUnusable(path, text), key))
+        plan.problems.append(Problem(path, FileUnusable(path, STILL_CHANGING), key))
     arriving = {step.pair.key for step in changes if step.action in _DOWNLOADS}
     changing_folders = {_folder(key) for key in (*arriving, *unsettled)}
     held_keys = _uploads_below(steps, changing_folders, allowed=arriving) | set(unsettled)

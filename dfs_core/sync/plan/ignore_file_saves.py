@@ -22,6 +22,7 @@ from dfs_core.sync.tree_diff import is_at_or_below
 
 REST_S = 1.0
 EMPTY_REST_S = 5.0  # for an ignore file that is empty or missing
+STILL_CHANGING = "is still being changed, so nothing in its directory was uploaded. Close the program that writes it"
 
 _Stamp = tuple[int, ...]  # changes whenever a file does; empty if the file is missing
 
@@ -81,13 +82,23 @@ class IgnoreFileSaves:
             return None
         now_s, last = time.monotonic(), self._states.get(key)
         if last is None or last.stamp != stamp:
-            changed_ns = max((stamp or file_stamp(folder))[1:], default=0)
-            last = _State(stamp, losses, now_s - max(0.0, (time.time_ns() - changed_ns) / 1e9))
+            last = _State(stamp, losses, now_s - age_s(stamp, folder))
         elif not stamp and losses > last.losses:
             last = last._replace(since_s=now_s)
         self._states[key] = last._replace(losses=losses)
-        rested_at = last.since_s + (REST_S if stamp and stamp[0] else EMPTY_REST_S)
+        rested_at = last.since_s + rest_s(stamp)
         return None if rested_at <= self._began_s else max(0.0, rested_at - now_s)
+
+
+def rest_s(stamp: _Stamp) -> float:
+    """Return how long an ignore file must stay in this state before its change counts."""
+    return REST_S if stamp and stamp[0] else EMPTY_REST_S
+
+
+def age_s(stamp: _Stamp, folder: str) -> float:
+    """Return the time since an ignore file changed, or its directory if the file is missing. Does blocking I/O."""
+    changed_ns = max((stamp or file_stamp(folder))[1:], default=0)
+    return max(0.0, (time.time_ns() - changed_ns) / 1e9)
 
 
 def _is_local_change(step: Step) -> bool:
