@@ -2,8 +2,8 @@
 
 A test that is marked `pairwise` keeps every pair of its parameters' values. Most faults depend on one or two
 parameters, and such a sample of three or more is much smaller than their cross product. A test that is marked `sampled`
-keeps a third of its cases, or of that sample. Both keep the cases that a mark names because they once failed, and those
-that detect a recorded mutant.
+keeps a third of its cases, or of that sample; `one_in=6` keeps a sixth. Both keep the cases that a mark names because
+they once failed, and those that detect a recorded mutant.
 """
 
 import json
@@ -38,7 +38,7 @@ def _sample(cases, detectors):
     chosen = _with_all_pairs(cases, needed) if "pairwise" in marks else set(cases)
     if "sampled" in marks:  # every third case in order could always have the same value of a parameter
         shuffled = sorted(chosen, key=lambda case: zlib.crc32(case.callspec.id.encode()))
-        chosen = needed.union(shuffled[: math.ceil(len(shuffled) / 3)])
+        chosen = needed.union(shuffled[: math.ceil(len(shuffled) / marks["sampled"].kwargs.get("one_in", 3))])
     return chosen
 
 
