@@ -20,9 +20,12 @@ from dfs_core.client.connections.paged_listing import pages_after
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.pending_changes import PendingChanges
-from dfs_core.sync.plan.losses import net_deletions
+from dfs_core.sync.plan.guard_rules import Deletions, mass_deletion
+from dfs_core.sync.plan.losses import net_deletions, new_files
 from dfs_core.sync.plan.steps import HoldReason, Step, SyncAction, holding
 from dfs_core.sync.service.rename_search import QUIET_S
+from dfs_core.sync.state.sync_base import SyncBase
+from dfs_core.sync.state.sync_base_rows import UNCONFIRMED_NS
 from dfs_core.sync.tree_diff import is_at_or_below
 
 
@@ -35,6 +38,7 @@ class _Series:
     files_left: int  # the last count of the folder's files, less the departures since then
     quiet_at_s: float  # by the event loop's clock
     keys: set[str] = field(default_factory=set)  # the pass that ends the series must compare these
+    uploads: set[str] = field(default_factory=set)  # the new files of this machine, which `files_left` does not count
     is_over: bool = False
 
     @property
@@ -105,6 +109,19 @@ class LeavingFiles:
                 self._changes.add_at(key, series.quiet_at_s)
         return is_quiet
 
+    def mark_if_emptied(self, root: str, sync_base: SyncBase) -> None:
+        """Make the guard ask if only the files that this machine has stored meanwhile are left. Does blocking I/O.
+
+        Beside these files, the loss of all others could look like a small deletion.
+        """
+        series = self._series
+        if series is None or series.files_left or not series.uploads:
+            return
+        files = ((key, row) for key, row in sync_base.below(root) if row.shared and not is_folder_key(key))
+        gone = {key: row._replace(ctime_ns=UNCONFIRMED_NS) for key, row in files if key not in series.uploads}
+        if mass_deletion(Deletions(gone, counted=gone, hardly_any_left=True)):
+            sync_base.write(gone)
+
     def held(self, steps: list[Step]) -> list[Step]:
         """Return the steps of a plan, with those held that must wait until the series has ended.
 
@@ -113,6 +130,7 @@ class LeavingFiles:
         if self._series is None:
             return steps
         keys = self._series.keys
+        self._series.uploads.update(step.pair.key for step in new_files(steps, SyncAction.STORE) if step.base is None)
         deletions = net_deletions(steps)
         others = (step for step in steps if step.action in (SyncAction.STORE, SyncAction.KEEP))
         waiting = [step for step in (*deletions, *others) if step.pair.key in keys]
@@ -128,7 +146,7 @@ class LeavingFiles:
 
     async def _list_again(self, series: _Series) -> None:
         """Prolong `series` if more files have left. The passes do not see those that this machine excludes."""
-        present = await self._name_hashes()
+        present = await self._name_hashes() - set(map(hash, series.uploads))
         staying = array("q", filter(present.__contains__, series.staying))
         if not present:
             series.quiet_at_s = self._now()

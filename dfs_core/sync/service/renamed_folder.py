@@ -82,6 +82,8 @@ class RenameGuard:
             # Later, the versions could not be looked up under their new keys.
             await advance_if_behind(self._client, sync_base, seen.checkpoint)
             raise FolderRenamed(question)
+        if is_quiet and leaving.is_waiting:
+            await asyncio.to_thread(leaving.mark_if_emptied, seen.root.key, sync_base)
 
     async def question(self, sync_base: SyncBase) -> Question | None:
         """Return the question about a rename that the user has not declined, or None."""

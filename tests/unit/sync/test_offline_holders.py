@@ -58,6 +58,8 @@ async def test_the_other_files_are_stored(own_world, folder, run):
     vault = await world.join("vault")
     write_stored_files(folder)
     await run(client, folder)
+    for name, size in (("small", 9000), ("as small", 9000), ("large", MIB + 2)):
+        await client.store(f"k/new and {name}", Random(name).randbytes(size))
     world.chunks[world.node.node_id].chunks.clear()
     await world.end(vault)
     change_files(folder)

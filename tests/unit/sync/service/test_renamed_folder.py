@@ -1,5 +1,6 @@
 """A synced folder whose folder in the cluster is renamed: it stops, names the new folder, and follows it."""
 
+import asyncio
 import shlex
 
 import pytest
@@ -150,6 +151,20 @@ async def test_a_move_into_a_folder_with_other_files_is_no_rename(machine, world
     await rename(world, None)
     async with machine.running(waits) as state:
         assert not new_name(state.questions) and state.questions[0].deletes
+
+
+async def test_a_file_that_is_stored_while_all_others_leave_does_not_spare_the_question(machine, world, folder):
+    files = await synced(machine, folder, ["a", "b", "c"])
+    await world.client.store(world.key(f"{NEW}/private"), b"private")
+    async with machine.running(is_same):
+        moving = asyncio.create_task(by_copy_and_deletion(world, None))
+        await advance(0.5)
+        write(folder / "letter", "homework")
+        await moving
+        assert (await advance_until(machine.state, waits)).questions[0].deletes
+        assert on_disk(folder).keys() == {*files, "letter"} and list(await stored(world, OLD)) == ["letter"]
+        machine.wish("remove")
+        await advance_until(lambda: list(on_disk(folder)) == ["letter"])
 
 
 @pytest.mark.parametrize("count", [2, 12])
