@@ -45,11 +45,13 @@ from dfs_core.client import (
 from dfs_core.client.api.blocking_client import run
 from dfs_core.client.connections.connection import is_node_unreachable, repeated_requests, with_reconnect
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_folder_key
+from dfs_core.client.local_files.download_destination import IfExists
 from dfs_core.client.operations.execution import Outcome
 from dfs_core.client.operations.removal import RemovalPlan, plan_removal
 from dfs_core.client.operations.transfer import Pair, TransferPlan, plan_transfer
 from dfs_core.client.operations.warning_types import Overwrite
 from dfs_core.client.tree import FOLDER_MODE
+from dfs_core.sync.downloaded_rules import DownloadedRules
 
 Result = TypeVar("Result")
 _STALE = "dfs:// returned a result that may be stale: no leader has confirmed it; 'dfs-core health' shows why"
@@ -70,7 +72,7 @@ class StaleReadWarning(UserWarning):
 
 
 class OperationWarning(UserWarning):
-    """A move or copy has a side effect, such as a lower number of copies."""
+    """A move, copy or download has a side effect, such as a lower number of copies."""
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
@@ -311,11 +313,24 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if isinstance(lpath, str) and not self.isdir(rpath):
             Path(lpath).parent.mkdir(parents=True, exist_ok=True)
             try:
-                self._with_failover(lambda client: client.retrieve_path(self._strip_protocol(rpath), lpath))
+                self._download(self._strip_protocol(rpath), Path(lpath))
             except KeyNotFound:
                 raise FileNotFoundError(rpath) from None
         else:
             super().get_file(rpath, lpath, **options)
+
+    def _download(self, key: str, path: Path) -> None:
+        """Download a file. If it is an ignore file, the local files that it would uncover stay excluded."""
+        notes: list[str] = []
+
+        async def download(client: Client) -> None:
+            async with DownloadedRules(IfExists.REPLACE, lambda _, text: notes.append(text)) as rules:
+                await rules.protect(path)
+                await client.retrieve_path(key, path)
+
+        self._with_failover(download)
+        for text in notes:
+            warnings.warn(text, OperationWarning, stacklevel=2)
 
     # fsspec builds these methods from listings and `exists`.
     put = confirmed_reads()(AbstractFileSystem.put)

@@ -118,6 +118,14 @@ class TestPipe(abstract.AbstractPipeTests, Fixtures):
 
 
 class TestMore(Fixtures):
+    def test_get_uncovers_no_local_file(self, fs, fs_path, tmp_path):
+        (tmp_path / "diary").touch()
+        (tmp_path / ".dfsignore").write_text("diary")
+        fs.pipe(f"{fs_path}/.dfsignore", b"*.tmp")
+        with pytest.warns(UserWarning, match="stay on this machine"):
+            fs.get(f"{fs_path}/", str(tmp_path), recursive=True)
+        assert sorted(path.read_text() for path in tmp_path.glob(".dfsignore*")) == ["*.tmp", "diary"]
+
     def test_put_leaves_a_stored_symlink_one(self, fs, fs_path, cluster, tmp_path):
         (tmp_path / "diary").write_text("secret")
         (link := tmp_path / "link").symlink_to("diary")
