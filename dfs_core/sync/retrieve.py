@@ -67,6 +67,7 @@ from dfs_core.sync.batch_listing_and_hashing import (
 )
 from dfs_core.sync.directory_maker import DirectoryMaker
 from dfs_core.sync.disk_reserve import growth, on_disk, room_for
+from dfs_core.sync.downloaded_rules import DownloadedRules
 from dfs_core.sync.name_mapping import LocalNameFinder, fetch_listing
 from dfs_core.sync.omissions import own_data_note
 from dfs_core.sync.transfer_order import LargeFileTurns
@@ -102,7 +103,8 @@ async def retrieve_folder(
     """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
     The directory is created if necessary, and other files in it are left alone. Each file appears completely or not at
-    all, and each key is reported to `watcher`. If the connection is lost, the client reconnects a few times.
+    all, and each key is reported to `watcher`. If the connection is lost, the client reconnects a few times. Local
+    files that a downloaded `.dfsignore` would uncover stay excluded by a kept copy, which `noted` reports.
 
     With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
     replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
@@ -156,7 +158,10 @@ async def retrieve_folder(
                 unchanged=unchanged,
             )
             entries = _outside_mounts(_entries(functools.partial(page, below), first), below, folder, watcher)
-            await downloader.download(entries)
+            async with DownloadedRules(if_exists, FullRetrieveWatcher(watcher).noted) as rules:
+                if hashes:  # an empty directory has no files to uncover
+                    entries = rules.protecting(entries, below, folder, recorder.failed)
+                await downloader.download(entries)
     return first.stale or reads.stale
 
 

@@ -19,6 +19,7 @@ from dfs_core.sync.check import check_folder
 from dfs_core.sync.comparison_policy import Direction, SymlinkPolicy
 from dfs_core.sync.delete_confirmation import DeleteConfirmation
 from dfs_core.sync.plan import ignore_file_saves
+from dfs_core.sync.retrieve import retrieve_folder
 from dfs_core.sync.store import files_to_store
 from dfs_core.sync.sync import Synchroniser
 from tests.support.sync_machines import Machine as Service
@@ -245,6 +246,7 @@ ARRIVALS = {
     "sync": Machine.sync,
     "sync after events": lambda one: one.sync("p/.dfsignore", "p/src/.dfsignore", "p/rules.txt"),
     "sync down": lambda one: synchronise(one.world, one.path, Direction.DOWN, delete=True),
+    "get -r": lambda one: retrieve_all(one.world, one.path, IfExists.REPLACE),
 }
 
 
@@ -264,7 +266,7 @@ async def test_a_pattern_that_is_removed_elsewhere_applies_until_the_user_lifts_
     assert (b"mine" in (await in_store(world)).values()) == (how != "moved")
     (notice,) = (await ARRIVALS[command](b)).notes
     (copy,) = b.path.rglob(".dfsignore.kept-*")
-    assert notice.endswith(f"To sync the excluded files, delete {copy}")
+    assert notice.endswith(f" the excluded files, delete {copy}")
     b.restart()
     await settle(world, b, a)
     copy.unlink()
@@ -286,6 +288,15 @@ async def test_an_arriving_ignore_file_that_uncovers_no_local_file_leaves_no_cop
     assert a.files() <= b.files()
 
 
+async def test_a_download_into_a_subdirectory_overrules_no_pattern_above_it(world, a, b):
+    await share_project(a, b)
+    write(b / "p/src/.env", "secret")
+    await put(world, "p/src/.dfsignore", b"!.env\n")
+    await retrieve_folder(world.client, world.key("k/p/src"), b / "p/src", Watcher(), keep_same=True)
+    assert (b / "p/src/.dfsignore").exists()
+    await settle(world, b)
+
+
 async def test_a_removed_pattern_applies_beside_an_include_option(world, a, b):
     await share_project(a, b, patterns=".env\nmodules/\n")
     write(a / "p/.dfsignore", ".env\n")
@@ -294,7 +305,8 @@ async def test_a_removed_pattern_applies_beside_an_include_option(world, a, b):
     await settle(world, b)
 
 
-async def test_a_pattern_stays_if_the_file_behind_a_linked_ignore_file_loses_it(world, a, b):
+@pytest.mark.parametrize("download", [lambda one: one.sync("p/.gitignore"), ARRIVALS["get -r"]], ids=["sync", "get -r"])
+async def test_a_pattern_stays_if_the_file_behind_a_linked_ignore_file_loses_it(world, a, b, download):
     for machine in (a, b):
         options = machine.synchroniser.options
         machine.synchroniser.options = options._replace(policy=options.policy._replace(links=SymlinkPolicy.KEEP))
@@ -304,7 +316,7 @@ async def test_a_pattern_stays_if_the_file_behind_a_linked_ignore_file_loses_it(
     write(b / "p/.env", "secret")
     write(a / "p/.gitignore", "*.tmp\n")
     await a.sync()
-    await b.sync("p/.gitignore")
+    await download(b)
     assert (b / "p/.dfsignore").read_text() == "*.tmp\n"
     await settle(world, b)
 
