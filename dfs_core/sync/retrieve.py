@@ -53,7 +53,7 @@ from dfs_core.client.units.git.download import RepositoryDownload
 from dfs_core.client.units.git.names import HEAD, is_essential
 from dfs_core.client.units.sqlite.stored_journals import fitting_journals
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
-from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
+from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, NotAllowed, PeerError
 from dfs_core.model.ids import normal_forms, to_nfc
 from dfs_core.sync.batch_listing_and_hashing import (
     LARGE_BYTES,
@@ -186,19 +186,28 @@ async def _sync_base(
 
     async with contextlib.AsyncExitStack() as stack:
         recorder, unchanged = watcher, None
-        cluster = (await client.status()).cluster
+        cluster = await _cluster_of(client)
         if compares:
             from dfs_core.sync.unchanged_files import unchanged_files  # other calls need no SQLite
 
             unchanged = await stack.enter_async_context(unchanged_files(cluster if leave_base else "", folder, prefix))
         # Also without `leave_base`: a sync of this directory must not take the files that are left out for deleted.
-        await stack.enter_async_context(begun_restores.restoring(cluster, [(folder, prefix)]))
-        if leave_base and prefix and at is None:
+        if cluster:
+            await stack.enter_async_context(begun_restores.restoring(cluster, [(folder, prefix)]))
+        if cluster and leave_base and prefix and at is None:
             skips = if_exists is IfExists.SKIP
             recorder = await stack.enter_async_context(
                 transfer_base.recording_downloads(client, cluster, watcher, folder, prefix, skips_unread=skips)
             )
         yield recorder, unchanged
+
+
+async def _cluster_of(client: Client) -> str:
+    """Return the id of the client's cluster, or "" if it reads a snapshot, whose server has no status."""
+    try:
+        return (await client.status()).cluster
+    except NotAllowed:
+        return ""
 
 
 def _compares(if_exists: IfExists, *, keep_same: bool) -> bool:
