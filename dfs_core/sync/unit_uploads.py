@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import stat
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -43,6 +43,7 @@ from dfs_core.client.units.sqlite.stored_journals import stored_side_files
 from dfs_core.errors import FileUnusable
 from dfs_core.limits import METADATA_OPS_IN_FLIGHT
 from dfs_core.sync.change_detection import ContentMatch
+from dfs_core.sync.sync_reports import per_file_errors
 from dfs_core.sync.watchers import FullStoreWatcher, StoreWatcher
 
 if TYPE_CHECKING:
@@ -105,7 +106,7 @@ class UnitUploads(FullStoreWatcher):
         await upload(self.without_side_files(candidates, holds_state=True))
         found = [one for one in self._repositories.values() if one is not None]
         for repository in filter(self._is_complete, found):
-            with self._reporting_errors(repository):
+            with per_file_errors(repository.path, self.failed):
                 plan = await self._plan(repository)
                 await rescue_in_cluster(self._client, repository.key, plan.kept)
                 repository.plan = plan
@@ -125,7 +126,7 @@ class UnitUploads(FullStoreWatcher):
     async def preview(self) -> None:
         """Report what `run` would do to the git directories that `without_side_files` has met."""
         for repository in filter(None, self._repositories.values()):
-            with self._reporting_errors(repository):
+            with per_file_errors(repository.path, self.failed):
                 self._report(repository, await self._plan(repository), is_dry_run=True)
 
     async def without_side_files(self, candidates: Candidates, *, holds_state: bool = False) -> Candidates:
@@ -177,15 +178,6 @@ class UnitUploads(FullStoreWatcher):
         start = f"{repository.path.rstrip('/')}/"
         names = (path.removeprefix(start) for path in self._failed if path.startswith(start))
         return not any(map(is_essential, names))
-
-    @contextlib.contextmanager
-    def _reporting_errors(self, repository: _Repository) -> Iterator[None]:
-        try:
-            yield
-        except PER_FILE_ERRORS as error:
-            self.failed(Problem(repository.path, error))
-        except OSError as error:
-            self.failed(Problem(repository.path, FileUnusable(repository.path, str(error))))
 
     async def _in_sync_base(self, repository: _Repository, use: Callable[[SyncBase], T]) -> T:
         """Call `use` in a thread, with the sync base of the uploaded directory that contains `repository`."""

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dfs_core.client.api.client import Client
-from dfs_core.client.concurrent_work import PER_FILE_ERRORS
 from dfs_core.client.exclusions.excludes import IGNORE_NAME, is_ignore_file
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
@@ -32,6 +31,7 @@ from dfs_core.sync.observe.readers import ClusterReader
 from dfs_core.sync.record.excluded_records import record_excluded
 from dfs_core.sync.state.sync_base import SyncBase, has_sync_base
 from dfs_core.sync.state.sync_base_rows import SyncBaseEntry
+from dfs_core.sync.sync_reports import per_file_errors
 from dfs_core.sync.tree_diff import is_at_or_below
 
 if TYPE_CHECKING:
@@ -61,11 +61,12 @@ class UploadExclusions:
         self._rested = RestedIgnoreFiles(root, rows)
         await self._rested.wait()
         for found in await asyncio.to_thread(self._restored, rows):
-            folder = found.path.rpartition("/")[0]
-            try:
+            problems: list[Problem] = []
+            with per_file_errors(found.path, problems.append):
                 if (entry := await cluster.current(found.key)) is not None and has_patterns(entry):
                     self._newer[found.key] = await cluster.content(entry)
-            except PER_FILE_ERRORS as error:
+            if problems:
+                folder, error = found.path.rpartition("/")[0], problems[0].error
                 text = f"was not stored, because {found.path} went back from a version that is unreadable: {error}"
                 self._unreadable[folder] = Problem(folder, FileUnusable(folder, text))
         return self

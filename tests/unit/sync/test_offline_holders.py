@@ -52,7 +52,7 @@ async def by_put(client, folder):
     await store.store_roots(client, root_of(folder, key="k", recursive=True), MagicMock())
 
 
-@pytest.mark.parametrize("run", [by_sync])
+@pytest.mark.parametrize("run", [by_sync, by_put])
 async def test_the_other_files_are_stored(own_world, folder, run):
     world, client = own_world, own_world.client
     vault = await world.join("vault")
