@@ -274,6 +274,9 @@ async def test_files_of_git_that_are_no_longer_excluded_are_synced_without_a_que
     before = on_disk(a)
     for folder in (a, a, b, b, a):
         assert not (await run("sync both --delete", folder)).problems
+    next(b.glob(".dfsignore.kept-*")).unlink()
+    for folder in (b, b, a):
+        assert not (await run("sync both --delete", folder)).problems
     assert on_disk(a) == on_disk(b) == before
 
 

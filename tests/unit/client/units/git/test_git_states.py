@@ -282,5 +282,7 @@ async def test_stashes_whose_log_was_excluded_survive_the_state_of_the_other_sid
     shell(a, "echo .git/logs >.dfsignore; stage a; git stash -q; stage b; git stash -q")
     b = await run("a: sync both --delete", "b: sync both --delete")
     shell(b, "echo logs >.dfsignore; commit c")
-    await run("b: sync both --delete", "b: sync both --delete", "a: sync both --delete", *WAYS["sync"])
+    await run("b: sync both --delete", "b: sync both --delete", "a: sync both --delete")
+    shell(a, "rm .dfsignore.kept-*")
+    await run("a: sync both --delete", *WAYS["sync"])
     assert [shell(one, "git stash list").count("stash@") for one in (a, b)] == [2, 2]
