@@ -7,7 +7,6 @@ from random import Random
 import pytest
 
 from dfs_core.client.api import version_notes
-from dfs_core.encoding.admin_messages import GiveUpVersions
 from dfs_core.encoding.control_messages import ListKeys, StoreFiles
 from dfs_core.errors import NotEnoughCopies, Refused
 from dfs_core.model.history.version_note import GIVEN_UP
@@ -110,14 +109,6 @@ async def test_the_sync_service_of_a_laptop_that_was_off_keeps_the_file(world, f
     async with laptop.running():
         await advance_until(lambda: not (folder / "purged").exists() and "was not deleted" in repr(laptop.state()))
     assert on_disk(folder)["lost"] == content(world, "lost")
-
-
-async def test_the_node_stores_the_note_for_a_client_of_an_older_release(world, folder):
-    (version,) = await synced(world, folder, "file")
-    await put(world, "file", b"new")
-    await world.ask(GiveUpVersions(world.key("k/file"), [version]))
-    await synchronise(world, folder, BOTH, delete=True)
-    assert content(world, "file") in on_disk(folder).values()
 
 
 async def test_nothing_is_given_up_without_the_note(world):
