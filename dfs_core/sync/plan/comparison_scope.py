@@ -7,7 +7,7 @@ An event only says where to look. The step for a key can also depend on other ke
 - the ignore files above it, and everything below a changed ignore file;
 - the other files of its SQLite database (`database_units`) or git directory (`repository_units`);
 - its other names (`linked_files`), and the other end of a rename;
-- all other files, if so many are gone that the guard must count the remaining ones.
+- all other files, if so many are gone or held that the guard must count the remaining ones.
 
 Some of this shows only in the planned steps. The plan is then discarded, and made again for the wider scope.
 """
@@ -89,7 +89,7 @@ class ComparisonScope:
         if not self.keys:
             return set()
         removals = sum(step.action in REMOVALS for step in steps)
-        if has_unknown_names or _may_be_mass_deletion(seen, removals):
+        if has_unknown_names or _may_be_mass_deletion(seen, removals, self.keys):
             return {seen.root.key}
         steps = [step for step in steps if step.action is not SyncAction.AGREE]
         keys = {step.pair.key for step in steps if step.action is not SyncAction.KEEP or step.base is not None}
@@ -99,9 +99,18 @@ class ComparisonScope:
         return folders | self._links.other_names(seen.root, changed.__contains__)
 
 
-def _may_be_mass_deletion(seen: Observation, removals: int) -> bool:
-    """Return whether the guard must count the files that are left after these removals. Does blocking I/O."""
-    if removals < MASS_DELETION_MIN:
+def _may_be_mass_deletion(seen: Observation, removals: int, scope: Collection[str]) -> bool:
+    """Return whether the guard must count the files that are left after these removals. Does blocking I/O.
+
+    The files outside `scope` that wait for an answer count as gone too.
+    """
+    if not removals:
         return False
+    held = sum(
+        bool(record.held) and not is_at_or_below(key, scope) for key, record in seen.base.guard_records().items()
+    )
+    if not held and removals < MASS_DELETION_MIN:
+        return False
+    gone = removals + held
     # `rm -rf *` spares the hidden files, which are most files of some homes.
-    return 2 * removals > seen.base.file_count() or not seen.base.has_more_visible_files(seen.root.key, 2 * removals)
+    return 2 * gone > seen.base.file_count() or not seen.base.has_more_visible_files(seen.root.key, 2 * gone)

@@ -120,6 +120,17 @@ async def test_a_mass_deletion_needs_confirmation_also_if_events_name_its_files(
     assert len(await in_store(world)) == 13
 
 
+async def test_the_last_deletion_joins_a_waiting_question_as_in_a_full_comparison(world, a):
+    names = [str(number) for number in range(12)]
+    fill(a.path, *names)
+    await a.sync()
+    for gone in (names, ["other"]):
+        await world.client.remove([world.key(f"k/{name}") for name in gone])
+        with pytest.raises(Unconfirmed):
+            await a.sync(*gone)
+    assert len(on_disk(a.path)) == 13
+
+
 async def test_an_ordinary_change_compares_nothing_else(world, a):
     fill(a.path, f"{COMPOSED}/a", f"{COMPOSED}/b")
     write(a / ".dfsignore", "*.log\n")
