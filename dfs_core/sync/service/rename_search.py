@@ -99,7 +99,9 @@ class RenameSearch:
             return None
         moved_at = statistics.median_low(one.version for one in tombstones) if tombstones else 0
         unmoved = unchanged.union(key for key, version in present.items() if version < moved_at)
-        if (left_at := _left_own_folders(tombstones, len(gone))) is not None:
+        # Files that the operator can see in a renamed folder were not removed before the others left.
+        unseen = [one for one in tombstones if one.renamed_to == ELSEWHERE or not self._has_kept_path(one)]
+        if (left_at := _left_own_folders(unseen, len(gone))) is not None:
             return Rename(OTHER_FOLDER, f"{left_at} {OTHER_FOLDER}", list(gone), sorted(unmoved))
         try:
             target, began = await self._moved_to(tombstones, len(gone))
@@ -165,6 +167,9 @@ class RenameSearch:
         is_nested = is_below(f"{folder}/", self._key) or is_below(self._key, folder)
         return folder if not is_nested and to_nfc(new[len(folder) :]) == to_nfc(path) else ""
 
+    def _has_kept_path(self, tombstone: KeyEntry) -> bool:
+        return bool(tombstone.renamed_to and self._folder_of(tombstone.renamed_to, tombstone.key))
+
     async def _were_deleted(self, gone: dict[str, _Synced]) -> bool:
         """Return whether the deletion of these files needs no question, so that copies of them mean nothing."""
         if len(gone) <= _FEW_FILES:
@@ -226,10 +231,17 @@ class RenameSearch:
         """
         last = next((one for one in history if not one.removed), None)
         earliest_ms = history[0].stored_ms - DAY_MS
-        if last is None or not last.hash:
+        if last is None:
             return 0
         later = [one for one in await self.history(key) if one.version > last.version and one.stored_ms >= earliest_ms]
-        return next((one.version for one in later if one.hash == last.hash), 0)
+        return next((one.version for one in later if _may_be_copy(one, last)), 0)
+
+
+def _may_be_copy(entry: KeyEntry, original: KeyEntry) -> bool:
+    """Compare two contents. A limited operator sees only the size of a version that has left its folders."""
+    if any(not one.hash and one.renamed_to == ELSEWHERE for one in (entry, original)):
+        return not entry.removed and entry.size == original.size
+    return bool(original.hash) and entry.hash == original.hash
 
 
 def _may_be_most(gone: dict[str, _Synced], staying: Collection[int]) -> bool:

@@ -231,3 +231,18 @@ async def test_files_that_move_to_a_subfolder_of_a_foreign_folder_only_ask(world
     await by_command(world, None, f"{OLD}/2020", "archive/2020")
     async with machine.running(lambda state: waits(state) or state.problem) as state:
         assert not state.problem and state.questions[0].deletes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_files_that_are_taken_out_after_a_rename_do_not_hide_it(world, machine, reach, folder, has_expired):
+    await world.client.add_operator_folders(world.folder.replace(" ", ""), world.key(NEW))
+    await synced(machine, folder, ["a", "b", "c", "d"], reach=reach)
+    await by_command(world, None)
+    if has_expired:
+        await world.client.free(("removed", "versions"))
+        await advance(1)
+    for name in ("c", "d"):
+        await world.client.move(world.key(f"{NEW}/{name}"), world.key(f"private/{name}"))
+    async with machine.running(waits) as state:
+        assert state.questions[0].renamed_to == world.key(NEW)
