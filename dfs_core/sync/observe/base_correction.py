@@ -27,8 +27,12 @@ class BaseCorrector:
 
         If the response to the file's last upload was lost, and `pair` has the stored hash, the result reflects the
         outcome of that upload. The version number is cleared if the cluster has reused it for other content. The ctime
-        may be cleared if the file system does not store a real one.
+        may be cleared if the file system does not store a real one. A provisional entry counts only if the local file
+        still matches it.
         """
+        if row is not None and row.is_provisional:
+            is_here = pair.found and row.probably_unchanged(SyncBaseEntry.of(pair.key, 0, pair.found.facts))
+            row = row._replace(shared=row.version > 0) if is_here else None
         if pair.key in self.sent:
             before, row = row, self.sent[pair.key].resolve_upload(row, pair.entry)
             if row is not None and row is not before:

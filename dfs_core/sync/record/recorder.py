@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequen
 from pathlib import Path
 
 from dfs_core.client.api.client import Client
-from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
+from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below, is_folder_key
 from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.found_files import Found
 from dfs_core.encoding.control_messages import KeyEntry
@@ -302,7 +302,8 @@ class Recorder:
 
         If the wrong disk may be mounted at the directory, the entries of the files synced in this pass are deleted
         instead. The right disk lacks the changes of this pass. When it is mounted again, those entries would make the
-        files look deleted or edited by the user.
+        files look deleted or edited by the user. A two-way sync makes them provisional instead, or it would store a
+        file again that is removed or purged in the cluster.
         """
         seen, sync_base, plan = self._seen, self._sync_base, self._plan
         with disk.batch():
@@ -321,7 +322,9 @@ class Recorder:
             obsolete = [key for key in seen.obsolete_keys if not is_at_or_below(key, plan.missing_disks)]
         self._has_news |= bool(obsolete or self.forgotten)
         if self._may_be_wrong_disk:
-            sync_base.write(kept, [*self.forgotten, *self._synced])
+            synced = self._synced.items() if seen.is_two_way else ()
+            provisional = {key: row.provisional() for key, row in synced if not is_folder_key(key)}
+            sync_base.write(kept | provisional, [*self.forgotten, *self._synced])
             if seen.is_backup:
                 sync_base.begin_uploads(self._synced)
         else:

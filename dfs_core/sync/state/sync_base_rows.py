@@ -16,6 +16,7 @@ EXCLUDED_NS = -2  # like UNKNOWN_NS, because the file was excluded at the last r
 UNCONFIRMED_NS = -3  # the file is gone on one side, and the user has not confirmed its deletion yet
 NEVER_SHARED_NS = -4  # the same, for a file that was never on both sides
 REFUSED_NS = -5  # the file could not be created on this disk, so its absence is no deletion
+PROVISIONAL_NS = -6  # the file was synced on a disk that may be the wrong one
 
 
 class SyncBaseEntry(KnownFile):
@@ -78,6 +79,10 @@ class SyncBaseEntry(KnownFile):
         """Return a copy of this entry that has no stored version or ctime, and does not say that both sides had it."""
         return self.without_ctime()._replace(version=0, shared=False)
 
+    def provisional(self) -> SyncBaseEntry:
+        """Return a copy of this entry that counts only while the disk has the file unchanged (`BaseCorrector`)."""
+        return self._replace(ctime_ns=PROVISIONAL_NS, shared=False)
+
     def after_rollback(self, numbers: VersionsLost) -> SyncBaseEntry:
         """Return a corrected copy of this entry, for a version that the cluster lost in a recovery.
 
@@ -116,6 +121,10 @@ class SyncBaseEntry(KnownFile):
     def was_refused(self) -> bool:
         """Whether the file was never on this disk, because its download failed."""
         return self.ctime_ns == REFUSED_NS
+
+    @property
+    def is_provisional(self) -> bool:
+        return self.ctime_ns == PROVISIONAL_NS
 
     @property
     def was_excluded(self) -> bool:

@@ -15,7 +15,7 @@ from dfs_core.client.local_files.partial_files import Afterwards
 from dfs_core.client.local_files.substitute_names import substitute_name
 from dfs_core.encoding.control_messages import RetrieveFile
 from dfs_core.encoding.sync_checkpoint_messages import GetSyncCheckpoint
-from dfs_core.errors import FileUnusable, IntegrityError
+from dfs_core.errors import FileUnusable, IntegrityError, Unconfirmed
 from dfs_core.sync.sync import Synchroniser
 from tests.support.case_insensitive import ignore_case
 from tests.unit.client.conftest import Watcher, fill, on_disk, write
@@ -229,3 +229,31 @@ async def test_a_directory_that_is_renamed_again_during_the_sync_keeps_its_real_
     sync.on_plan = lambda steps: (folder / "g").exists() and (folder / "g").rename(folder / "h")
     await sync.run()
     assert watcher.acts == ([f"remove d/{LONG}", f"store h/{LONG}"] if edited else [f"rename h/{LONG}"])
+
+
+async def sync_while_asking(world, folder):
+    with pytest.raises(Unconfirmed):
+        await synchronise(world, folder, BOTH, delete=True)
+
+
+@pytest.mark.parametrize("is_disk_back", [False, True])
+async def test_files_that_are_synced_while_the_disk_may_be_another_one(world, folder, is_disk_back):
+    """They follow a purge. But the first disk, which lacks them or has an older version, does not change them."""
+    fill(folder, *"abcdefghijkl")
+    await both(world, folder)
+    disk = folder.rename(folder.with_name("disk"))
+    for name in ("a", "new", "purged"):
+        write(folder / name, f"{name} on the other disk")
+    await put(world, "downloaded", b"purged too")
+    await sync_while_asking(world, folder)
+    await world.client.remove([world.key("k/purged"), world.key("k/downloaded")], purge=True)
+    stored = await in_store(world)
+    if is_disk_back:
+        shutil.rmtree(folder)
+        disk.rename(folder)
+        await both(world, folder)
+        assert on_disk(folder) == stored
+    else:
+        await sync_while_asking(world, folder)
+        assert on_disk(folder).keys() == {"a", "new"}
+    assert await in_store(world) == stored
