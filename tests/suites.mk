@@ -70,11 +70,13 @@ SIMULATE = $(BIN)/python -m tests.soak.simulation.seeds $(call seeds,1000)
 ## soak   vault-restores    restores from copies of the vaults
 ## soak   alert-delivery    whether alerts arrive and are true, over weeks of failures
 ## soak   synced-folders    people who work in a synced folder on several machines
+## soak   cluster-events    synced folders during restarts, purges, restores and lost chunks; SEEDS=200
 soak.cluster-faults = $(SIMULATE) $(LOG_OPTION)
 soak.recoveries = $(SIMULATE) --recovery $(LOG_OPTION)
 soak.vault-restores = $(SIMULATE) --vaults $(LOG_OPTION)
 soak.alert-delivery = $(SIMULATE) --alerts $(LOG_OPTION)
 soak.synced-folders = $(BIN)/python -m tests.soak.sync_model $(call seeds,1000) $(LOG_OPTION)
+soak.cluster-events = $(BIN)/python -m tests.soak.sync_model.events $(call seeds,200) $(LOG_OPTION)
 
 ## soak Other searches:
 ## soak   random-examples   the property tests, with new examples
