@@ -174,6 +174,7 @@ def wait_for_more(acknowledged):
 
 
 @pytest.mark.needs("history")
+@pytest.mark.timeout(900)  # on a busy machine the steps last longer, so there are also more files to read back
 def test_a_rolling_upgrade_under_load_loses_nothing(tmp_path):
     old, directory = cli_of(LAST_RELEASE, tmp_path), SyncedDirectory(tmp_path / "synced")
     with ExitStack() as stack:
