@@ -1,4 +1,4 @@
-"""A few seeds of the model test for synced folders. `make soak WHAT=synced-folders` runs more."""
+"""A few seeds of the model tests for synced folders. `make soak` runs more: `synced-folders` and `cluster-events`."""
 
 import subprocess
 import sys
@@ -20,6 +20,24 @@ def test_laptops_that_are_limited_to_folders_sync_them_and_receive_nothing_of_th
     command = [sys.executable, "-m", "tests.soak.sync_model.limited", "1-2"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.model
+@pytest.mark.parametrize(
+    ("seed", "events"),
+    [
+        (1, ["change node", "restart", "purge", "expire", "lose chunk", "rename file"]),
+        (3, ["restore", "rename folder", "purge all"]),
+        (11, ["write"]),
+    ],
+    ids=["1", "3", "11"],
+)
+def test_the_laws_hold_through_events_of_the_cluster(seed, events):
+    """If a change of the model takes these events away from a seed, choose another seed."""
+    command = [sys.executable, "-m", "tests.soak.sync_model.events", str(seed)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [event for event in events if f"had {event} while a question waits" not in done.stdout] == []
 
 
 @pytest.mark.model
