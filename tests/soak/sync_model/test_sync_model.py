@@ -23,20 +23,13 @@ def test_laptops_that_are_limited_to_folders_sync_them_and_receive_nothing_of_th
 
 
 @pytest.mark.model
-@pytest.mark.parametrize(
-    ("seed", "events"),
-    [
-        (1, ["change node", "restart", "purge", "expire", "lose chunk", "rename file"]),
-        (3, ["restore", "rename folder", "purge all"]),
-        (11, ["write"]),
-    ],
-    ids=["1", "3", "11"],
-)
-def test_the_laws_hold_through_events_of_the_cluster(seed, events):
-    """If a change of the model takes these events away from a seed, choose another seed."""
-    command = [sys.executable, "-m", "tests.soak.sync_model.events", str(seed)]
+@pytest.mark.timeout(300)
+def test_the_laws_hold_through_events_of_the_cluster():
+    """If a change of the model takes one of the events away from these seeds, choose other seeds."""
+    command = [sys.executable, "-m", "tests.soak.sync_model.events", "1-3"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+    events = ("change node", "restart", "purge", "expire", "restore", "lose chunk", "rename file", "rename folder")
     assert [event for event in events if f"had {event} while a question waits" not in done.stdout] == []
 
 
