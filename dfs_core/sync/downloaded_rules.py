@@ -22,7 +22,7 @@ from dfs_core.client.transfers.download_target import has_content
 from dfs_core.client.tree import Problem, Root, Walked, walk
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import FileUnusable
-from dfs_core.sync.arriving_rules import arrival_text, keep_rules, needs_copy
+from dfs_core.sync.arriving_rules import arrival_text, keep_rules, make_lasting, needs_copy
 from dfs_core.sync.tree_diff import IgnoredKeys
 from dfs_core.util.shield import finish_future
 
@@ -95,11 +95,13 @@ class DownloadedRules:
         needed = []
         with _reviewing:
             for copy, uploads in sorted(self._kept.items(), key=lambda item: -item[0].count("/")):
-                if any(_needs(upload, copy) for upload in uploads):
-                    needed.append(copy)
-                    continue
-                with disk.confined_to(uploads[0].root.path), contextlib.suppress(OSError):  # a sync deletes it later
-                    disk.unlink(copy)
+                is_needed = any(_needs(upload, copy) for upload in uploads)
+                with disk.confined_to(uploads[0].root.path), contextlib.suppress(OSError):  # the copy then just stays
+                    if is_needed:
+                        needed.append(copy)
+                        needed[-1] = make_lasting(copy)
+                    else:
+                        disk.unlink(copy)
         return needed
 
 

@@ -26,7 +26,7 @@ from dfs_core.client.local_files.partial_files import partial_prefix, remove_unu
 from dfs_core.client.local_files.safe_renames import move_users_file, numbered
 from dfs_core.client.local_files.sqlite_files import database_key, is_database
 from dfs_core.client.tree import is_partial
-from dfs_core.sync.arriving_rules import arrival_text
+from dfs_core.sync.arriving_rules import arrival_text, awaits_its_files, make_lasting
 from dfs_core.sync.comparison_policy import Direction
 from dfs_core.sync.execute.execution import Execution
 from dfs_core.sync.observe.local_tree import LocalTree
@@ -141,7 +141,7 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
     """Delete a kept ignore file if it excludes nothing, and with it a directory that existed only for it.
 
     Patterns that moved with a directory are also meant for its future files. They stay until other rules have them too,
-    or the directory `is_deleted` in the cluster.
+    or the directory `is_deleted` in the cluster. So do those of a lasting copy (`arriving_rules`).
     """
     folder = os.path.dirname(path)
     key = run.seen.disk_key(folder)
@@ -152,7 +152,10 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
         return
     if await asyncio.to_thread(LocalTree(run.seen).depends_on, path):
         if is_new:
-            run.report.kept(path, arrival_text(path))
+            lasting = await asyncio.to_thread(make_lasting, path)
+            run.report.kept(lasting, arrival_text(lasting))
+        return
+    if await asyncio.to_thread(awaits_its_files, path) and await _is_in_cluster(run, key):
         return
     await asyncio.to_thread(disk.unlink, path)
     if not is_new:  # the copy may have excluded stored files
@@ -161,10 +164,15 @@ async def _review_copy(run: Execution, path: str, *, is_new: bool, is_deleted: b
         await _remove_unstored_folders(run, key)
 
 
+async def _is_in_cluster(run: Execution, key: str) -> bool:
+    """Return whether the directory `key` is the synced one, or has stored files."""
+    return not is_below(key, run.seen.root.key) or await run.seen.cluster.has_prefix(f"{key}/")
+
+
 async def _remove_unstored_folders(run: Execution, key: str) -> None:
     """Remove the directory `key` and those above it, as far as they are empty and the cluster does not have them."""
     for above in (key, *folders_above(key)):
-        if not is_below(above, run.seen.root.key) or await run.seen.cluster.has_prefix(f"{above}/"):
+        if await _is_in_cluster(run, above):
             return
         with contextlib.suppress(OSError):  # it is not empty
             await asyncio.to_thread(disk.rmdir, run.seen.directory_path(above))

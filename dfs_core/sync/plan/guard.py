@@ -13,7 +13,7 @@ from itertools import chain
 
 from dfs_core.client.exclusions.excludes import is_ignore_file
 from dfs_core.client.filename_key_mapping import folder_key, folders_above, is_below
-from dfs_core.client.tree import Problem
+from dfs_core.client.tree import Problem, has_files
 from dfs_core.sync.observe.observation import Observation
 from dfs_core.sync.plan.first_removals import FirstRemovals, find_first_removals
 from dfs_core.sync.plan.foreign_files import ForeignSteps
@@ -160,9 +160,11 @@ class _Guard:
             foreign = await self._foreign.replacements_of_other_authors(self._seen)
         verdict.held = self._held_keys([*affected, *foreign])
         if verdict.held:
-            if losses == self._first.files and not self._is_emptied:  # `--max-delete` answers for all of them
+            if await self._is_about_first_sync(losses):
                 waiting_uploads = self._foreign.replaced_files & verdict.held
-                judgement.question = first_sync_question(self._seen, sorted(losses), waiting_uploads)
+                judgement.question = first_sync_question(
+                    self._seen, sorted(losses), waiting_uploads, is_emptied=self._is_emptied
+                )
             else:
                 judgement.question = await question_about(
                     self._seen, losses, self._foreign, self._exceeded_limit(), is_emptied=self._is_emptied
@@ -173,6 +175,14 @@ class _Guard:
         # Without this mark, new files could make them look like a small deletion to the next run.
         judgement.unconfirmed_entries = {step.pair.key: step.unconfirmed_entry() for step in deleted}
         judgement.may_be_wrong_disk = any(losses[step.pair.key] is Loss.MISSING_HERE for step in deleted)
+
+    async def _is_about_first_sync(self, losses: Mapping[str, Loss]) -> bool:
+        """Return whether the rule for a first sync explains all `losses`. An empty directory may be a missing disk."""
+        if losses != self._first.files:
+            return False
+        return not self._is_emptied or (
+            self._seen.is_backup and await asyncio.to_thread(has_files, self._seen.real_folder)
+        )
 
     def _exceeded_limit(self) -> int | None:
         """Return the user's limit for deletions if one side exceeds it, and otherwise None."""

@@ -128,8 +128,13 @@ def _foreign_question(seen: Observation, foreign: ForeignSteps, facts: list[str]
     return Unconfirmed(str(seen.real_folder), text, len(keys), effect, fact, keys_digest(keys))
 
 
-def first_sync_question(seen: Observation, keys: list[str], waiting_uploads: Collection[str]) -> Unconfirmed:
-    """Build the question about the files that the first sync of a directory would remove (`first_removals`)."""
+def first_sync_question(
+    seen: Observation, keys: list[str], waiting_uploads: Collection[str], *, is_emptied: bool
+) -> Unconfirmed:
+    """Build the question about the files that the first sync of a directory would remove (`first_removals`).
+
+    With `is_emptied`, a limit for deletions does not answer it.
+    """
     folder, root = str(seen.real_folder), seen.root.key
     sync = ("sync", folder, root, *seen.options.arguments())
     if seen.is_backup:
@@ -146,7 +151,8 @@ def first_sync_question(seen: Observation, keys: list[str], waiting_uploads: Col
         finding = f"has {_named(seen, keys)} that {root}/ lacks. Nothing was deleted"
         effect = f"delete {file_count(len(keys))} in {folder}"
         keep = f"To keep what is here, leave out --delete and {_run(seen, *sync)}"
-    advice = f"{keep}. To {effect}, {_run(seen, *sync, '--delete', '--max-delete', str(len(keys)))}"
+    answer = ("--delete", "--max-delete", str(len(keys)), *["--yes"] * is_emptied)
+    advice = f"{keep}. To {effect}, {_run(seen, *sync, *answer)}"
     fact = ". ".join((f"is synced for the first time, and {finding}", *_waiting_upload_facts(seen, waiting_uploads)))
     return Unconfirmed(folder, Explanation(fact, advice, ". "), len(keys), effect, fact, keys_digest(keys))
 

@@ -207,7 +207,8 @@ async def test_a_limit_does_not_answer_for_an_emptied_directory(world, folder, d
         (folder / name).unlink()
     for limit, advice in ((None, "--yes"), (500, "--yes"), (3, "--max-delete 4 --yes"), (4, "--yes")):
         if limit or is_first:
-            with pytest.raises(Unconfirmed, match=f"once with {advice}, sync removes 4 files") as asked:
+            expected = f"once with {advice}, sync removes 4 files" if limit else "first time.* --max-delete 4 --yes"
+            with pytest.raises(Unconfirmed, match=expected) as asked:
                 await synchronise(world, folder, direction, delete=True, max_delete=limit)
     assert (await in_store(world)).keys() == {*FILES[:4], *left}
     await synchronise(world, folder, direction, delete=True, max_delete=500, confirmed=asked.value.count)

@@ -274,6 +274,45 @@ async def test_a_pattern_that_is_removed_elsewhere_applies_until_the_user_lifts_
     assert b"secret" in (await in_store(world)).values()
 
 
+@pytest.mark.parametrize(("how", "command"), [("edited", "sync"), ("edited", "get -r"), ("overruled", "sync")])
+async def test_a_kept_copy_outlasts_the_absence_of_its_files(world, a, b, tmp_path, how, command):
+    await share_project(a, b)
+    write(b / "p/src/.env", "secret")
+    UNCOVERINGS[how](a)
+    await a.sync()
+    await ARRIVALS[command](b)
+    private = [path for path in b.path.rglob("*") if path.name in (".env", "modules")]
+    for number, path in enumerate(private):
+        path.rename(tmp_path / str(number))
+    await b.sync()
+    for number, path in enumerate(private):
+        (tmp_path / str(number)).rename(path)
+    await settle(world, b)
+
+
+@pytest.mark.parametrize("command", ["sync", "get -r"])
+async def test_a_kept_copy_leaves_the_other_patterns_to_the_user_and_goes_when_its_own_are_back(world, a, b, command):
+    await share_project(a, b, patterns="*.log\n.env\nmodules/\n")
+    write(a / "p/.dfsignore", "*.log\nmodules/\n")
+    await a.sync()
+    await ARRIVALS[command](b)
+    await b.sync()
+    write(b / "p/my.log", "wanted")
+    write(b / "p/.dfsignore", "modules/\n")
+    await settle(world, b)
+    assert b"wanted" in (await in_store(world)).values()
+
+    write(b / "p/.dfsignore", "modules/\n.env\n")
+    await settle(world, b)
+    assert not [*b.path.rglob(".dfsignore.kept-*")]
+
+
+async def test_a_kept_copy_has_a_pattern_that_the_arriving_file_overrules(world, a, b):
+    await share_project(a, b, patterns="!/.env\n.env\nmodules/\n")
+    write(a / "p/.dfsignore", ".env\n!/.env\nmodules/\n")
+    await settle(world, a, b)
+
+
 @pytest.mark.parametrize("command", ARRIVALS)
 async def test_an_arriving_ignore_file_that_uncovers_no_local_file_leaves_no_copy(world, a, b, command):
     await share_project(a, b, patterns=".env\nmodules/\n*.log\n")
