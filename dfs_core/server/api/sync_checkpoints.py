@@ -35,7 +35,6 @@ WAIT_S_MAX = 2.0  # once a commit has been due for so long, no request waits for
 OWN_CHECKPOINTS_MAX = 4096  # in the node's state; beyond this, the one that was advanced longest ago is dropped
 PENDING_MAX = 16_384  # while the log cannot commit; the advances of further sync bases are ignored
 _PER_COMMAND = 256
-_LEVEL_CHECK_S = 0.1
 _DOCUMENT = "sync checkpoints"  # in state.sqlite
 
 
@@ -106,7 +105,7 @@ class SyncCheckpointsApi:
     async def run(self) -> None:
         """Commit the advances once the catalog can keep them, and repeat a failed commit. Runs until cancelled."""
         if not self._is_in_catalog:
-            changes = self._context.watch(_LEVEL_CHECK_S)
+            changes = self._context.watch(0)  # no pause, because a request may already wait for its commit
             while not self._is_in_catalog:
                 await changes.wait()
         while True:
