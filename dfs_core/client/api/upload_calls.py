@@ -27,7 +27,6 @@ from dfs_core.client.local_files import confined_disk as disk
 from dfs_core.client.local_files.upload_sources import FileSource, StreamSource, open_found
 from dfs_core.client.transfers import batch, rate_limit, upload
 from dfs_core.client.transfers.repeatable_source import RepeatableSource
-from dfs_core.client.transfers.stored_symlinks import stored_symlink
 from dfs_core.client.transfers.upload_scope import record_uploads
 from dfs_core.client.units.sqlite.sources import open_or_snapshot
 from dfs_core.encoding.control_messages import (
@@ -166,6 +165,8 @@ class UploadCalls(KeyCalls):
         nothing is stored. Raises OutcomeUnknown if the connection was lost after the last byte; it is safe to store the
         file again.
         """
+        from dfs_core.client.transfers.stored_symlinks import stored_symlink  # it would slow down every command's start
+
         link = await stored_symlink(self, path, key)
         with disk.unconfined():  # the caller has named this path
             source = await (open_or_snapshot(Path(path)) if link is None else open_found(link))

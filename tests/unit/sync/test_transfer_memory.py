@@ -39,7 +39,9 @@ async def test_a_transfer_waits_for_a_slow_sync_base(world, folder, tmp_path, mo
     monkeypatch.setattr(transfer_base, "BATCH_FILES", 10)
     monkeypatch.setattr(merge_join, "LIST_PAGE_MAX", 10)
     for module in (folder_uploader, retrieve):  # or the batches in flight would have all these files
-        monkeypatch.setattr(module, "batched", lambda files, *_, **__: batched(files, is_small=lambda _: False))
+        monkeypatch.setattr(
+            module, "transfer_batches", lambda files, *_, **__: batched(files, is_small=lambda _: False)
+        )
     if transfer == "put":
         await store_all(world.client, folder, world.key("k"))
     else:

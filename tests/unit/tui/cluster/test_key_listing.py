@@ -44,12 +44,12 @@ def check(index, versions):
         assert index.loading or not keys or rows == shown, scope
 
 
-@pytest.mark.parametrize("node", ["current", "too old for the newest files"])
+@pytest.mark.parametrize("node", ["current", "refusing the newest files"])
 async def test_whatever_counts_as_listed_equals_the_catalog(own_world, monkeypatch, node):
     monkeypatch.setattr(key_listing, "PAGE_KEYS", 3)
     monkeypatch.setattr(key_listing, "NEWEST_MAX", 5)
     if node != "current":
-        monkeypatch.setattr(ListNewest, "protocol", ListNewest.protocol + 1)
+        own_world.refuse(ListNewest, DfsError("the node is busy"))
     client, random, index, versions = own_world.client, Random(node), KeyIndex(), {}
 
     async def change():
@@ -80,7 +80,7 @@ async def test_whatever_counts_as_listed_equals_the_catalog(own_world, monkeypat
         assert not index.loading
         for _ in range(10):
             await change()  # the dashboard misses these
-    assert bool(own_world.asked(ListNewest)) == (node == "current")
+    assert own_world.asked(ListNewest)
 
 
 async def test_a_large_folder_that_was_listed_ahead_is_not_listed_again(own_world, monkeypatch):
