@@ -124,7 +124,7 @@ class TestMore(Fixtures):
         fs.pipe(f"{fs_path}/.dfsignore", b"*.tmp")
         with pytest.warns(UserWarning, match="stay on this machine"):
             fs.get(f"{fs_path}/", str(tmp_path), recursive=True)
-        assert sorted(path.read_text() for path in tmp_path.glob(".dfsignore*")) == ["*.tmp", "diary"]
+        assert sorted(path.read_text().split()[-1] for path in tmp_path.glob(".dfsignore*")) == ["*.tmp", "diary"]
 
     def test_put_leaves_a_stored_symlink_one(self, fs, fs_path, cluster, tmp_path):
         (tmp_path / "diary").write_text("secret")

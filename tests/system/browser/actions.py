@@ -55,7 +55,8 @@ class Action:
         await self.fill()
         await self.page.load(login_link(self.scene.link.url, self.scene.key))
         await self.page.click("from")
-        await self.page.expect("location.hash.endsWith('/from/') && !document.querySelector('.late')")
+        # The address changes before the folder begins to load, and the buttons move when it has loaded.
+        await self.page.expect("document.title.startsWith('from ') && !document.querySelector('.late')")
         await self.lead_up()
 
     async def lead_up(self) -> None:
