@@ -31,7 +31,7 @@ service.SETTLE_S = 5
 REPORT_WAITING_FOLDER = """
 import asyncio, sys
 from dfs_core.client import Client
-from dfs_core.sync.service.connections import Connection
+from dfs_core.client.sync_service.connections import Connection
 from dfs_core.encoding.synced_folder_messages import ReportFolder
 
 async def report(control, folder, error):
