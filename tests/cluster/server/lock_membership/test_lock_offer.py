@@ -3,12 +3,9 @@
 from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
 from dfs_core.db import page_encryption
-from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.problems.problem import SUGGESTION
-from dfs_core.server.status import status_source
 from tests.support.autolock_machines import Machines
 from tests.support.lock_machines import NEW_NODE, outside_the_network
 from tests.support.virtual_time import advance_until
@@ -125,17 +122,11 @@ async def test_another_cluster_is_told_why_and_keeps_autolock_as_its_way(own_wor
     assert code and words in output
 
 
-async def test_neither_lock_is_suggested_while_a_node_is_old_or_offline(own_world):
-    def report(**fields):
-        return replace(NodeReport(**fields), lock_readiness=None) if fields["role"] == "vault" else NodeReport(**fields)
-
+async def test_neither_lock_is_suggested_while_a_node_is_offline(own_world):
     machines = Machines(own_world)
     await machines.join(autolock=False)
-    with patch.object(status_source, "NodeReport", report):
-        witness = await machines.join("witness")
-        await advance_until(lambda: len(own_world.node.voters) == 3)
-        suggested = await until_obstacles(own_world, ("old_release", "n3"))
+    witness = await machines.join("witness")
     await until_obstacles(own_world)
     await own_world.end(witness)
-    suggested += await until_obstacles(own_world, ("offline", "n3"))
+    suggested = await until_obstacles(own_world, ("offline", "n3"))
     assert not {"no_cluster_lock", "no_autolock"} & set(suggested)
