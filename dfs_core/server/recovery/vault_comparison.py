@@ -224,19 +224,17 @@ class VaultComparison:
     def _earlier_logs(self, states: Sequence[VaultSnapshot]) -> Iterator[list[VaultSnapshot]]:
         """Yield the snapshots of each log before the current one, both newest first. Does blocking I/O.
 
-        It ends with a log whose own recovery was lifted, since the owner has given up what that one had lost.
+        A lifted recovery does not end the search. The owner may have lifted it before a vault with newer files was
+        back, and no snapshot says whether that was so. Files that were given up may thus be named once more.
         """
         catalog = self._context.catalog
         logs: dict[int, list[VaultSnapshot]] = {}
         for state in reversed(states):
             logs.setdefault(state.taken_at // GAP, []).append(state)
-        lifted = 0
         for same_log in logs.values():
             generation = catalog.generation(same_log[0].taken_at)  # an unknown log gets that of the one before it
-            if lifted <= generation.number < self._log.number:
+            if generation.number < self._log.number:
                 yield same_log
-                if not generation.held:
-                    lifted = generation.number
 
     async def _keep_first_readable(
         self, vault: NodeId, snapshots: VaultSnapshots, states: Sequence[VaultSnapshot], compared: Collection[bytes]

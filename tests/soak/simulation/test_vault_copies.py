@@ -22,7 +22,7 @@ ABLATIONS = {
 }
 
 
-# In seed 48, the second restore takes a snapshot from before the first.
+# In seed 48, a vault with newer files returns after the first restore was lifted, and a second fire follows.
 @pytest.mark.parametrize(("seed", "script"), [(1, SCRIPT), (2, ()), (3, ()), (48, ())])
 def test_each_copy_of_a_vault_restores_the_files_of_its_receipt(seed, script):
     simulate_vaults(seed, script)
