@@ -33,7 +33,7 @@ from dfs_core.sync.plan import missing_disks
 from dfs_core.sync.state import state_file
 from tests.support.case_insensitive import ignore_case
 from tests.support.programs import require
-from tests.support.virtual_time import advance
+from tests.support.virtual_time import advance, advance_until
 from tests.unit.client.conftest import fill, on_disk, refusing, write
 from tests.unit.client.units.sqlite.test_synced_databases import UNFINISHED, Program, rows
 from tests.world import World
@@ -192,6 +192,7 @@ async def a_file_that_a_rollback_has_lost_survives(cell):
 async def a_purge_is_followed_through_another_node(cell):
     world = cell.world
     second, client = await world.join("full"), await world.operator("laptop")
+    await advance_until(lambda: second.context.members.revision == world.node.context.members.revision)
     await cell.entrance.use_operator(client, world.place / "laptop", world.node)
     await cell.start_with("1", "2", "3", "purged")
     await cell.entrance.use_operator(client, world.place / "laptop", second)
